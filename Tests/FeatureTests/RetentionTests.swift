@@ -34,7 +34,7 @@ import Testing
             $0.hasPrefix(#"{"kind":"key""#)
         }
         let lines = Array((keys.joined(separator: "\n") + "\n").utf8)
-        #expect(try cluster.call { try? await $0.restoreBackup(lines, RestoreOptions()).keys } == 1)
+        #expect(try cluster.call { try? await $0.backups.restoreBackup(lines, RestoreOptions()).keys } == 1)
         #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "true")
         try cluster.wait(for: try cluster.submit(#""depends_on": [{"signal": "x"}]"#), toBe: "pending")
     }

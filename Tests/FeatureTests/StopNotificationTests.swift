@@ -33,7 +33,7 @@ import Testing
             let id = try #require(TaskID(try cluster.submit(at: 0)))
             var held = try poll(at: 1, holding: []).leased
             try cluster.submit(at: 2)
-            cluster.world.nodes[0].call({ try? await $0.cancel(id) }) { _ in }
+            cluster.world.nodes[0].call({ try? await $0.tasks.cancel(id) }) { _ in }
             cluster.world.run(for: .microseconds(delay))
             let first = try poll(at: 1, holding: held)
             held += first.leased
@@ -64,7 +64,8 @@ import Testing
             worker: try #require(NodeName("poller")), taskTypes: [APICluster.workType], limit: 4, wait: wait,
             heldLeases: holding)
         let start = cluster.world.now
-        guard case .tasks(let tasks, let stopped) = try cluster.call(at: node, { await $0.leaseTasks(request) }) else {
+        guard case .tasks(let tasks, let stopped) = try cluster.call(at: node, { await $0.workers.leaseTasks(request) })
+        else {
             throw APICluster.Failure("the lease request was rejected")
         }
         return (tasks.map(\.lease), stopped.map(\.reason), cluster.world.now - start)

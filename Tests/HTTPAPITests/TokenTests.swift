@@ -160,7 +160,8 @@ import Testing
     @Test func onlyTheHashIsStoredAndRevokedTokenIsRejected() async throws {
         let token = try await api.createToken("mailer", "watch")
         #expect(
-            token.hasPrefix("apus_mailer_") && api.service.settings?.tokens.map(\.digest) == [Caller.digest(of: token)])
+            token.hasPrefix("apus_mailer_")
+                && api.service.settings.lastSeen?.tokens.map(\.digest) == [Caller.digest(of: token)])
         #expect(await !api(.get, "/api/tokens", as: root).text.contains(token.suffix(20)))
         #expect(await api(.get, "/health", as: token).status == 200)
         #expect(try await api(.get, "/health", as: String(token.dropLast())).problem().detail.contains("mistyped"))

@@ -104,7 +104,7 @@ public final class Node: Sendable {
     public var scheduler: any Scheduler { loop }
 
     /// Starts listening for peers and gossip, and begins to join. Returns before the node is a member; see
-    /// `service.notReadyReason`.
+    /// `HealthService.notReadyReason`.
     ///
     /// - Parameter prepare: Runs first, once the event loop is running. If it throws, the node never contacts a peer.
     public func start(prepare: () async throws -> Void = {}) async throws {

@@ -62,7 +62,7 @@ package final class NodeCore: Sendable {
     // MARK: Lifecycle
 
     /// Starts listening for peers and gossip, and begins to join. Returns before the node is a member; see
-    /// `service.notReadyReason`.
+    /// `HealthService.notReadyReason`.
     package func start() async throws {
         await context.components.ledgerWriter.open(on: context.loop)
         // Restore the view before the transport starts, so that no primary can reach an unfenced replica.

@@ -28,7 +28,7 @@ import Testing
 
     @Test func putReportsAddedChangedAndRemovedParts() async throws {
         let dryRun = try await put(Self.shopApp, "?dry_run=true")
-        #expect(dryRun.status == 200 && api.service.settings?.apps.isEmpty == true)
+        #expect(dryRun.status == 200 && api.service.settings.lastSeen?.apps.isEmpty == true)
         let created = try await put(Self.shopApp)
         let all: [JSONValue] = ["types/load", "types/resize", "queues/images", "queues/mail", "schedules/nightly"]
         #expect(try reportedParts(created, "added") == all && reportedParts(dryRun, "added") == all)
@@ -47,7 +47,7 @@ import Testing
         _ = try await api(.patch, "/api/queues/images", body: #"{"concurrency": 1}"#)
         let again = try await put(Self.shopApp)
         #expect(try reportedParts(again, "overridden") == ["queues/images"])
-        #expect(api.service.settings?.queue("images").concurrency == 1)
+        #expect(api.service.settings.lastSeen?.queue("images").concurrency == 1)
     }
 
     /// Fields of the submission override the defaults of its task type, which override the defaults of its queue.
@@ -78,7 +78,7 @@ import Testing
                 "/queues/images/concurency",
                 "/schedules/s/cron", "/schedules/s/task", "/schedules/t~1u", "/more",
             ])
-        #expect(api.service.settings?.apps.isEmpty == true)
+        #expect(api.service.settings.lastSeen?.apps.isEmpty == true)
     }
 
     @Test func declaringAnAppRequiresOldNodesToBeUpgraded() async throws {

@@ -191,7 +191,7 @@ import Testing
             #expect(
                 try await api(.patch, "/api/task-types/\(name)", body: #"{"concurrency_per_node":2}"#).status == 200)
         }
-        #expect(api.service.settings?.types.map(\.name) == ["a b/c"])
+        #expect(api.service.settings.lastSeen?.types.map(\.name) == ["a b/c"])
         #expect(try await api(.delete, "/api/task-types/r%65size").status == 204)
     }
 

@@ -28,13 +28,13 @@ import Testing
             let problem = try await api(.post, "/api/cluster/key/require").problem()
             #expect(
                 problem.status == 409 && problem.detail.contains(expectedText) && problem.title.contains("Cluster key"))
-            #expect(api.service.settings?.requiresClusterKey != true)
+            #expect(api.service.settings.lastSeen?.requiresClusterKey != true)
         }
         try setMemberKeys([["a", "b"], ["b"]])
         let done = try await api(.post, "/api/cluster/key/require").decoded(as: ClusterKeyDocument.self)
-        #expect(done.required && done.common == ["b"] && api.service.settings?.requiresClusterKey == true)
+        #expect(done.required && done.common == ["b"] && api.service.settings.lastSeen?.requiresClusterKey == true)
         #expect(try await !api(.post, "/api/cluster/key/relax").decoded(as: ClusterKeyDocument.self).required)
-        #expect(api.service.settings?.requiresClusterKey == false)
+        #expect(api.service.settings.lastSeen?.requiresClusterKey == false)
     }
 
     @Test func adviceNamesUnknownKeysLockoutsAndOpenAPI() async throws {

@@ -8,7 +8,10 @@ import Synchronization
 import Testing
 
 /// A fake cluster that records requests and returns the responses that a test has configured.
-final class FakeService: ClusterService {
+final class FakeService: ClusterService, SubmissionService, TaskService, DeadLetterService, WorkflowService,
+    ScheduleService, WorkerService, TaskTypeService, SettingsService, SecurityService, BackupService, MonitoringService,
+    HistoryService, HealthService, AdminService
+{
     struct State {
         var submitted: [TaskSpec] = []
         var tasks: [TaskID: TaskSnapshot] = [:]
@@ -81,8 +84,23 @@ final class FakeService: ClusterService {
         var generator = TaskIDGenerator(seed: 7)
     }
 
+    var submission: any SubmissionService { self }
+    var tasks: any TaskService { self }
+    var deadLetters: any DeadLetterService { self }
+    var workflows: any WorkflowService { self }
+    var schedules: any ScheduleService { self }
+    var workers: any WorkerService { self }
+    var taskTypes: any TaskTypeService { self }
+    var settings: any SettingsService { self }
+    var security: any SecurityService { self }
+    var backups: any BackupService { self }
+    var monitoring: any MonitoringService { self }
+    var history: any HistoryService { self }
+    var health: any HealthService { self }
+    var admin: any AdminService { self }
+
     let nodeName = Samples.node(1)
-    let taskTypes = ["a", "echo", "email", "t"]
+    let names = ["a", "echo", "email", "t"]
     var signsCallbacks: Bool { update { $0.signsCallbacks } }
     private let state = Mutex(State())
 
@@ -324,8 +342,8 @@ final class FakeService: ClusterService {
         try update { $0.historicalLookups[time] ?? .failure(.unknown) }.get()
     }
     func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis { try update { $0.diagnosis }.get() }
-    var settings: ClusterSettings? { update { $0.settings } }
-    func currentSettings() async -> ClusterSettings? { settings }
+    var lastSeen: ClusterSettings? { update { $0.settings } }
+    func currentSettings() async -> ClusterSettings? { lastSeen }
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
         update { state in
             if let outcome = state.settingsOutcome { return outcome }
@@ -389,7 +407,7 @@ final class FakeService: ClusterService {
     func workerList() async -> WorkerList { WorkerList(nodes: update { $0.workers }, workers: Samples.externalWorkers) }
     func queueSummaries() async -> [QueueSummary] { Samples.queues }
     func clusterReport() async -> ClusterReport { update { $0.report } }
-    func health() async -> NodeHealth { Samples.health }
+    func nodeHealth() async -> NodeHealth { Samples.health }
     func metrics() async -> [Metric] { Samples.metrics }
     func clusterKeyReport() async -> ClusterKeyReport? { update { $0.keys } }
 

@@ -126,7 +126,7 @@ import Testing
         for wait in [0.1, 1, 5, 60] {
             cluster.world.run(for: .seconds(wait))
             for task in cluster.accepted {
-                cluster.world.nodes[1].call({ await $0.task(task.id, wait: nil) }) { response in
+                cluster.world.nodes[1].call({ await $0.tasks.task(task.id, wait: nil) }) { response in
                     if let response { received.all.append(response) }
                 }
             }

@@ -49,7 +49,7 @@ final class ClusterFixture: @unchecked Sendable {
 
     func submit(_ count: Int, to node: Int, _ script: HandlerScript = HandlerScript(milliseconds: 20)) {
         let specs = (0..<count).map { _ in TaskSpec(type: SimulatedHandler.taskType, payload: script.payload) }
-        world.nodes[node].call({ await $0.submit(specs) }) { outcomes in
+        world.nodes[node].call({ await $0.submission.submit(specs) }) { outcomes in
             guard let outcomes else { return self.unknownOutcomeCount += count }
             for outcome in outcomes {
                 if case .accepted(let task) = outcome { self.accepted.append(task) } else { self.rejectedCount += 1 }
@@ -61,7 +61,7 @@ final class ClusterFixture: @unchecked Sendable {
     func statuses(at node: Int) -> [TaskID: TaskStatus] {
         let found = StatusCollector()
         for task in accepted {
-            world.nodes[node].call({ await $0.task(task.id, wait: nil) }) { response in
+            world.nodes[node].call({ await $0.tasks.task(task.id, wait: nil) }) { response in
                 if case .found(let snapshot)? = response { found.statuses[task.id] = snapshot.status }
                 // Only finished tasks are archived.
                 if case .archived? = response { found.statuses[task.id] = .completed }

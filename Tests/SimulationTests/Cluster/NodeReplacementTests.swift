@@ -60,7 +60,7 @@ import Testing
         #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.accepted.count == 5 })
         nodes[1].resume()
         nodes[1].call {
-            await $0.tasks(matching: TaskQuery())
+            await $0.tasks.tasks(matching: TaskQuery())
         } _: { page in
             // The page is nil if the node exited before it could respond.
             #expect(page?.missing != [], "it lists \(page?.tasks.count ?? 0) of 5 tasks")
@@ -117,7 +117,7 @@ import Testing
         cluster.submit(10, to: 0)
         cluster.world.run(for: .seconds(1))
         let received = ResponseBox()
-        nodes[1].call({ await $0.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[1].call({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
         #expect(
             cluster.waitUntil(timeout: .seconds(20)) {
                 view(at: nodes[1]).map { $0.number > Limits.minimumForcedLead } ?? false
@@ -140,7 +140,7 @@ import Testing
         }
         cluster.world.run(for: .seconds(10))
         let received = ResponseBox()
-        nodes[1].call({ await $0.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[1].call({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(5))
         guard case .rejected(let reason)? = received.outcome else {
             return #expect(Bool(false), "\(String(describing: received.outcome))")

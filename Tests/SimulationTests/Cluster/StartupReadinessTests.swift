@@ -14,7 +14,7 @@ import Testing
         settings.inlineResultBytes = 100
         let cluster = ClusterFixture(settings)
         #expect(cluster.waitUntilConverged())
-        if isProbed { #expect(try cluster.call(at: 0) { [await $0.rollingRestartBlocker()] } == [nil]) }
+        if isProbed { #expect(try cluster.call(at: 0) { [await $0.health.rollingRestartBlocker()] } == [nil]) }
         cluster.submit(600, to: 0, HandlerScript(milliseconds: 5, resultBytes: 200))
         cluster.world.run(for: .seconds(3))
         cluster.world.nodes[1].crash(.kill)
@@ -25,9 +25,9 @@ import Testing
 
     @Test func newNodeIsReadyOnceLargeResultsAreReplicated() throws {
         let cluster = try Self.makeClusterWithReplacedNode(isProbed: true)
-        func reason() throws -> String? { try cluster.call(at: 3) { [await $0.rollingRestartBlocker()] }[0] }
+        func reason() throws -> String? { try cluster.call(at: 3) { [await $0.health.rollingRestartBlocker()] }[0] }
         #expect(try reason()?.contains("the cluster is re-replicating") == true)
-        #expect(try cluster.call(at: 3) { [await $0.notReadyReason()] } == [nil], "it takes tasks meanwhile")
+        #expect(try cluster.call(at: 3) { [await $0.health.notReadyReason()] } == [nil], "it takes tasks meanwhile")
         for _ in 0..<60 where try reason() != nil { cluster.world.run(for: .seconds(1)) }
         #expect(try reason() == nil)
 
@@ -35,13 +35,13 @@ import Testing
         cluster.world.nodes[2].crash(.kill)
         #expect(cluster.waitUntilConverged())
         #expect(try reason() == nil, "who was ready stays so")
-        let warnings = try cluster.call(at: 0) { await $0.clusterReport().warnings }
+        let warnings = try cluster.call(at: 0) { await $0.monitoring.clusterReport().warnings }
         #expect(!warnings.contains { $0.contains("considered lost") }, "\(warnings)")
     }
 
     @Test func nodeDoesNotWaitIfNoOtherNodeIsReady() throws {
         let cluster = try Self.makeClusterWithReplacedNode(isProbed: false)
-        #expect(try cluster.call(at: 3) { [await $0.rollingRestartBlocker()] } == [nil])
-        #expect(try cluster.call(at: 2) { [await $0.rollingRestartBlocker()] } != [nil], "now there is one")
+        #expect(try cluster.call(at: 3) { [await $0.health.rollingRestartBlocker()] } == [nil])
+        #expect(try cluster.call(at: 2) { [await $0.health.rollingRestartBlocker()] } != [nil], "now there is one")
     }
 }

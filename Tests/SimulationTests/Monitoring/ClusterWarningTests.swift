@@ -22,11 +22,11 @@ import Testing
     }
 
     private static func warnings(_ cluster: ClusterFixture, at node: Int) -> [String] {
-        call(cluster, at: node) { await $0.clusterReport() }?.warnings ?? []
+        call(cluster, at: node) { await $0.monitoring.clusterReport() }?.warnings ?? []
     }
 
     private static func metric(_ name: String, _ cluster: ClusterFixture, at node: Int) -> Double? {
-        let series = call(cluster, at: node) { await $0.metrics() }?.first { $0.name == name }?.series
+        let series = call(cluster, at: node) { await $0.monitoring.metrics() }?.first { $0.name == name }?.series
         return series?.first.flatMap { if case .number(let number) = $0.value { number } else { nil } }
     }
 
@@ -46,7 +46,7 @@ import Testing
         world.run(for: .seconds(15))
         for executor in [1, 2] {
             let id = try #require(world.observations.runs.first { $0.node == executor }).task
-            let detail = Self.call(cluster, at: 2) { (try? await $0.diagnosis(of: id))?.explanation.detail ?? "" }
+            let detail = Self.call(cluster, at: 2) { (try? await $0.tasks.diagnosis(of: id))?.explanation.detail ?? "" }
             #expect(detail?.contains("has had no link to") == (executor == 1), "\(detail ?? "")")
         }
     }
@@ -67,13 +67,13 @@ import Testing
         #expect(warnings.count == 1 && warnings[0].hasPrefix("\(names) cannot use Redis"), "\(warnings)")
         #expect(warnings.first?.contains("OOM") == true)
         #expect(Self.metric("apus_redis_connected", cluster, at: 1) == 0)
-        let report = Self.call(cluster, at: 0) { await $0.clusterReport() }
+        let report = Self.call(cluster, at: 0) { await $0.monitoring.clusterReport() }
         #expect(report?.members.allSatisfy { $0.status?.isRegistryConnected == false } == true)
 
         let late = cluster.world.addNode(seeds: [])
         late.start()
         cluster.world.run(for: .seconds(12))
-        let reason = Self.call(cluster, at: 3) { await $0.notReadyReason() } ?? nil
+        let reason = Self.call(cluster, at: 3) { await $0.health.notReadyReason() } ?? nil
         #expect(
             reason?.contains("has not joined a cluster yet") == true && reason?.contains("OOM") == true,
             "\(reason ?? "")")
@@ -95,7 +95,7 @@ import Testing
         let draft = ScheduleDraft(
             name: "nightly", timing: .interval(600_000),
             task: TaskSpec(type: SimulatedHandler.taskType, payload: HandlerScript(milliseconds: 5).payload))
-        guard case .created(let report)? = Self.call(cluster, at: 0, { await $0.setSchedule(draft) }) else {
+        guard case .created(let report)? = Self.call(cluster, at: 0, { await $0.schedules.setSchedule(draft) }) else {
             Issue.record("it is not made")
             return
         }
@@ -107,7 +107,7 @@ import Testing
         #expect(cluster.waitUntilConverged())
         cluster.world.run(for: .seconds(12))
         let missed = report.changedAt + .seconds(600)
-        let shown = try #require(Self.call(cluster, at: 2) { await $0.schedules(named: "nightly") }?.first)
+        let shown = try #require(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: "nightly") }?.first)
         #expect(shown.recent == [FiringRecord(time: missed, outcome: .missed)])
         let warnings = Self.warnings(cluster, at: 1)
         #expect(
@@ -115,7 +115,7 @@ import Testing
         #expect((0..<3).reduce(0) { $0 + (Self.metric("apus_schedules_missed", cluster, at: $1) ?? 0) } == 1)
         cluster.world.run(for: .seconds(600))
         #expect(Self.warnings(cluster, at: 1) == [])
-        let later = try #require(Self.call(cluster, at: 2) { await $0.schedules(named: "nightly") }?.first)
+        let later = try #require(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: "nightly") }?.first)
         #expect(later.recent.map(\.isMissed) == [true, false])
     }
 
@@ -132,7 +132,7 @@ import Testing
         cluster.submit(16, to: 0, script)
         cluster.world.run(for: .seconds(5))
         func lookUpTask(_ id: TaskID, at node: Int) -> TaskLookup? {
-            Self.call(cluster, at: node) { await $0.task(id, wait: nil) }
+            Self.call(cluster, at: node) { await $0.tasks.task(id, wait: nil) }
         }
         // A stolen task's result is stored on the thief and the owner, but not on the ledger's backup replica.
         let tasks = cluster.accepted.compactMap { accepted -> TaskSnapshot? in

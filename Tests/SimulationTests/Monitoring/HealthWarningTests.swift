@@ -25,7 +25,7 @@ import Testing
         func requestLease(as info: WorkerInfo) throws {
             var request = LeaseRequest(worker: try #require(NodeName("worker")), taskTypes: ["t"])
             request.info = info
-            _ = try cluster.call(at: 0) { [request] in await $0.leaseTasks(request) }
+            _ = try cluster.call(at: 0) { [request] in await $0.workers.leaseTasks(request) }
         }
         switch kind {
         case .notReady:
@@ -44,7 +44,7 @@ import Testing
             world.nodes[0].disk.settings.capacity = world.nodes[0].disk.usedBytes
             var spec = TaskSpec(type: SimulatedHandler.taskType, payload: Array(repeating: 49, count: 100_000))
             spec.delay = 3_600_000
-            world.nodes[0].call({ [spec] in await $0.submit([spec]) }) { _ in }
+            world.nodes[0].call({ [spec] in await $0.submission.submit([spec]) }) { _ in }
             return "is full, so the node rejects new tasks"
         case .slowDisk:
             world.nodes[0].disk.settings.syncLatency = .milliseconds(400)
@@ -85,7 +85,7 @@ import Testing
             node.inspect { $0.context.components.queue.onLoop { $0.injectedWarnings = injectedWarnings } }
         }
         func metric() throws -> Metric.Value? {
-            let all = try cluster.call(at: 0) { await $0.metrics() }
+            let all = try cluster.call(at: 0) { await $0.monitoring.metrics() }
             return all.first { $0.name == "apus_warnings" }?.series.first { $0.labels.first?.value == kind.rawValue }?
                 .value
         }
@@ -100,12 +100,12 @@ import Testing
             _ = try Self.provokeWarning(kind, in: cluster)
         }
         #expect(isLogged())
-        let warnings = try cluster.call(at: 0) { await $0.clusterReport().warnings }
+        let warnings = try cluster.call(at: 0) { await $0.monitoring.clusterReport().warnings }
         if kind.isApplicationProblem {
             #expect(warnings.isEmpty)
             // An alert is derived from the tasks and workers themselves, so an injected warning has none.
             if let expectedText {
-                let alerts = try cluster.call(at: 0) { await $0.alerts().alerts.map(\.text) }
+                let alerts = try cluster.call(at: 0) { await $0.monitoring.alerts().alerts.map(\.text) }
                 #expect(alerts.count { $0.contains(expectedText) } == 1, "\(alerts)")
             }
         } else {

@@ -70,7 +70,7 @@ import Testing
         cluster.world.run(for: .seconds(2))
         let id = try #require(cluster.accepted.first).id
         let (outcome, isCommitted) = try Self.call(cluster, about: id) {
-            await $0.result { try await $0.applyChange(.retry, to: id) }
+            await $0.result { try await $0.tasks.applyChange(.retry, to: id) }
         }
         guard case .success(.applied(let task?)) = outcome else {
             Issue.record("\(outcome)")

@@ -24,7 +24,7 @@ import Testing
     ) throws -> [LeasedTask] {
         let worker = try #require(NodeName("worker-\(node)"))
         let request = LeaseRequest(worker: worker, taskTypes: ["t"], queues: queues, limit: max, wait: wait)
-        guard case .tasks(let tasks, _) = try cluster.call(at: node, { await $0.leaseTasks(request) }) else {
+        guard case .tasks(let tasks, _) = try cluster.call(at: node, { await $0.workers.leaseTasks(request) }) else {
             Issue.record("nothing is given")
             return []
         }
@@ -38,7 +38,7 @@ import Testing
         let specs = (0..<count).map { _ in TaskSpec(type: "t", priority: priority, queue: queue, fairnessKey: key) }
         for start in stride(from: 0, to: count, by: 500) {
             let part = Array(specs[start..<min(count, start + 500)])
-            let outcomes = try cluster.call(at: node) { await $0.submit(part) }
+            let outcomes = try cluster.call(at: node) { await $0.submission.submit(part) }
             #expect(outcomes.allSatisfy { if case .accepted = $0 { true } else { false } })
         }
     }
@@ -143,7 +143,7 @@ import Testing
             let received = ResponseBox<[LeasedTask]>()
             let worker = try #require(NodeName("waiting"))
             let request = LeaseRequest(worker: worker, taskTypes: ["t"], wait: .seconds(20))
-            cluster.world.nodes[0].call({ await $0.leaseTasks(request) }) { response in
+            cluster.world.nodes[0].call({ await $0.workers.leaseTasks(request) }) { response in
                 if case .tasks(let tasks, _)? = response { received.value = tasks }
             }
             cluster.world.run(for: .seconds(2))
@@ -160,10 +160,10 @@ import Testing
         try Self.submit(cluster, at: 0, 9)
         try Self.submit(cluster, at: 2, 3)
         cluster.world.run(for: .milliseconds(500))
-        let outcomes = try cluster.call(at: 1) { await $0.submit([TaskSpec(type: "t")]) }
+        let outcomes = try cluster.call(at: 1) { await $0.submission.submit([TaskSpec(type: "t")]) }
         guard case .accepted(let task)? = outcomes.first,
             case .success(let diagnosis) = try cluster.call(
-                at: 2, { await $0.result { try await $0.diagnosis(of: task.id) } })
+                at: 2, { await $0.result { try await $0.tasks.diagnosis(of: task.id) } })
         else {
             Issue.record("no story")
             return

@@ -21,7 +21,7 @@ import Testing
     ) throws -> [TaskID] {
         let payload = HandlerScript(milliseconds: milliseconds).payload
         let specs = (0..<count).map { _ in TaskSpec(type: SimulatedHandler.taskType, payload: payload, queue: queue) }
-        return try cluster.call(at: node) { await $0.submit(specs) }.compactMap {
+        return try cluster.call(at: node) { await $0.submission.submit(specs) }.compactMap {
             if case .accepted(let task) = $0 { task.id } else { nil }
         }
     }

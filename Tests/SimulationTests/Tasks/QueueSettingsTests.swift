@@ -28,7 +28,7 @@ import Testing
     private static func changeQueueSettings(
         _ cluster: ClusterFixture, at node: Int, _ queue: String, _ fields: QueueField...
     ) throws {
-        let outcome = call(cluster, at: node) { await $0.changeSettings(.queue(queue, fields)) }
+        let outcome = call(cluster, at: node) { await $0.settings.changeSettings(.queue(queue, fields)) }
         guard case .applied? = outcome else {
             Issue.record("\(String(describing: outcome))")
             return
@@ -36,7 +36,7 @@ import Testing
     }
 
     private static func isPaused(_ cluster: ClusterFixture, at node: Int, _ queue: String) -> Bool? {
-        call(cluster, at: node) { await $0.currentSettings()?.queue(queue).isPaused } ?? nil
+        call(cluster, at: node) { await $0.settings.currentSettings()?.queue(queue).isPaused } ?? nil
     }
 
     @discardableResult
@@ -47,7 +47,7 @@ import Testing
     ) -> [TaskID] {
         let script = HandlerScript(milliseconds: milliseconds)
         let outcomes = call(cluster, at: node) {
-            await $0.submit(
+            await $0.submission.submit(
                 (0..<count).map { _ in
                     TaskSpec(
                         type: SimulatedHandler.taskType, payload: script.payload, priority: priority, queue: queue,
@@ -75,7 +75,7 @@ import Testing
         let first = ids[0]
         guard
             case .success(let diagnosis)? = Self.call(
-                cluster, at: 2, { await $0.result { try await $0.diagnosis(of: first) } })
+                cluster, at: 2, { await $0.result { try await $0.tasks.diagnosis(of: first) } })
         else {
             Issue.record("no story")
             return
@@ -195,7 +195,7 @@ import Testing
             let received = ResponseBox<(TaskID, Instant)>()
             let world = cluster.world
             world.nodes[node].call({
-                await $0.submit([
+                await $0.submission.submit([
                     TaskSpec(
                         type: SimulatedHandler.taskType, payload: HandlerScript(milliseconds: 100).payload,
                         priority: Priority(9) ?? .critical)

@@ -42,7 +42,7 @@ import Testing
     private static func createOrUpdateSchedule(_ cluster: ClusterFixture, at node: Int, _ draft: ScheduleDraft)
         -> ScheduleReport?
     {
-        switch call(cluster, at: node, { await $0.setSchedule(draft) }) {
+        switch call(cluster, at: node, { await $0.schedules.setSchedule(draft) }) {
         case .created(let report), .changed(let report): return report
         case let other:
             Issue.record("\(String(describing: other))")
@@ -56,7 +56,7 @@ import Testing
         var query = TaskQuery(limit: 1000)
         query.schedule = report.draft.name
         let wanted = query
-        guard let page = call(cluster, at: node, { await $0.tasks(matching: wanted) }) else { return [] }
+        guard let page = call(cluster, at: node, { await $0.tasks.tasks(matching: wanted) }) else { return [] }
         #expect(page.missing.isEmpty)
         return page.tasks.compactMap { task in
             task.spec.firing.map { ($0.time.milliseconds - report.changedAt.milliseconds) / 1000 }
@@ -98,7 +98,7 @@ import Testing
                 try #require(Self.createOrUpdateSchedule(cluster, at: number % 3, Self.draft("s\(number)", every: 2))))
         }
         func homes() -> [NodeName?] {
-            (Self.call(cluster, at: 0) { await $0.schedules(named: nil) } ?? []).map(\.home)
+            (Self.call(cluster, at: 0) { await $0.schedules.schedules(named: nil) } ?? []).map(\.home)
         }
         let before = homes()
         cluster.world.run(for: .seconds(9))
@@ -121,7 +121,7 @@ import Testing
         let cluster = Self.makeCluster(45)
         let report = try #require(Self.createOrUpdateSchedule(cluster, at: 0, Self.draft(every: 5, jitter: 4000)))
         cluster.world.run(for: .seconds(42))
-        let shown = try #require(Self.call(cluster, at: 2) { await $0.schedules(named: "s") }?.first)
+        let shown = try #require(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: "s") }?.first)
         #expect(shown.recent.count == 8)
         var delays: Set<Int64> = []
         for firing in shown.recent {
@@ -163,14 +163,18 @@ import Testing
             type.task.type = "simulatd"
             return (invalidZone, type)
         }()
-        guard case .unknownTimeZone(let reason)? = Self.call(cluster, at: 0, { await $0.setSchedule(zone) }) else {
+        guard case .unknownTimeZone(let reason)? = Self.call(cluster, at: 0, { await $0.schedules.setSchedule(zone) })
+        else {
             Issue.record("a time zone that nobody knows")
             return
         }
         #expect(reason.contains("Mars/Olympus"))
-        #expect(Self.call(cluster, at: 1) { await $0.setSchedule(type) } == .unknownTaskType(nearest: "simulated"))
         #expect(
-            Self.call(cluster, at: 2) { await $0.changeSettings(.deleteSchedule("s")) } == .rejected(.unknownSchedule))
-        #expect(Self.call(cluster, at: 2) { await $0.schedules(named: nil) } == [])
+            Self.call(cluster, at: 1) { await $0.schedules.setSchedule(type) } == .unknownTaskType(nearest: "simulated")
+        )
+        #expect(
+            Self.call(cluster, at: 2) { await $0.settings.changeSettings(.deleteSchedule("s")) }
+                == .rejected(.unknownSchedule))
+        #expect(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: nil) } == [])
     }
 }

@@ -35,16 +35,16 @@ import Testing
         let cluster = Self.makeClusterWithDeadLetters(1)
         let id = try #require(cluster.accepted.first).id
         let page = Self.call(cluster, at: 1) {
-            await $0.tasks(matching: TaskQuery(statuses: [.failed], error: "scripted"))
+            await $0.tasks.tasks(matching: TaskQuery(statuses: [.failed], error: "scripted"))
         }
         #expect(page?.tasks.map(\.id) == [id])
         let none = Self.call(cluster, at: 1) {
-            await $0.tasks(matching: TaskQuery(statuses: [.failed], age: .seconds(3600)))
+            await $0.tasks.tasks(matching: TaskQuery(statuses: [.failed], age: .seconds(3600)))
         }
         #expect(none?.tasks == [])
         guard
             case .success(.applied(let snapshot?))? = Self.call(
-                cluster, at: 2, { await $0.result { try await $0.applyChange(.retry, to: id) } })
+                cluster, at: 2, { await $0.result { try await $0.tasks.applyChange(.retry, to: id) } })
         else {
             Issue.record("it was not run again")
             return
@@ -54,7 +54,7 @@ import Testing
         cluster.world.run(for: .seconds(1))
         guard
             case .success(let diagnosis)? = Self.call(
-                cluster, at: 1, { await $0.result { try await $0.diagnosis(of: id) } })
+                cluster, at: 1, { await $0.result { try await $0.tasks.diagnosis(of: id) } })
         else {
             Issue.record("no story")
             return
@@ -70,23 +70,23 @@ import Testing
         let cluster = Self.makeClusterWithDeadLetters(20)
         cluster.submit(5, to: 1, HandlerScript(milliseconds: 5, outcome: .failsPermanently))
         cluster.world.run(for: .seconds(3))
-        let report = Self.call(cluster, at: 2) { await $0.clusterReport() }
+        let report = Self.call(cluster, at: 2) { await $0.monitoring.clusterReport() }
         #expect(report?.deadLetters.count == 25)
         #expect(report?.deadLetters.oldest != nil)
         let purged = Self.call(cluster, at: 2) {
-            await $0.changeDeadLetters(DeadLetterChange(isPurge: true, error: "another error"))
+            await $0.deadLetters.changeDeadLetters(DeadLetterChange(isPurge: true, error: "another error"))
         }
         #expect(purged == DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []))
         let retried = Self.call(cluster, at: 2) {
-            await $0.changeDeadLetters(DeadLetterChange(isPurge: false, error: "scripted"))
+            await $0.deadLetters.changeDeadLetters(DeadLetterChange(isPurge: false, error: "scripted"))
         }
         #expect(
             retried?.changed == 25 && retried?.remaining == 0 && retried?.missing == [] && retried?.retry?.count == 25)
         #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.world.observations.runs.count == 50 })
         cluster.world.run(for: .seconds(1))
-        let all = Self.call(cluster, at: 0) { await $0.changeDeadLetters(DeadLetterChange(isPurge: true)) }
+        let all = Self.call(cluster, at: 0) { await $0.deadLetters.changeDeadLetters(DeadLetterChange(isPurge: true)) }
         #expect(all?.changed == 25)
-        let after = Self.call(cluster, at: 1) { await $0.clusterReport() }
+        let after = Self.call(cluster, at: 1) { await $0.monitoring.clusterReport() }
         #expect(after?.deadLetters.count == 0)
     }
 
@@ -95,7 +95,7 @@ import Testing
         #expect(cluster.waitUntilConverged())
         let script = HandlerScript(milliseconds: 5)
         let submitted = Self.call(cluster, at: 0) {
-            await $0.submit([
+            await $0.submission.submit([
                 TaskSpec(type: SimulatedHandler.taskType, payload: script.payload, delay: 600_000)
             ])
         }
@@ -105,7 +105,7 @@ import Testing
         }
         guard
             case .success(let diagnosis)? = Self.call(
-                cluster, at: 1, { await $0.result { try await $0.diagnosis(of: task.id) } })
+                cluster, at: 1, { await $0.result { try await $0.tasks.diagnosis(of: task.id) } })
         else {
             Issue.record("no story")
             return
@@ -113,7 +113,7 @@ import Testing
         #expect(diagnosis.explanation.reason == .notDue)
         #expect(diagnosis.explanation.until != nil)
         let changed = Self.call(cluster, at: 2) {
-            await $0.result { try await $0.applyChange(.change(priority: .critical, delay: 0), to: task.id) }
+            await $0.result { try await $0.tasks.applyChange(.change(priority: .critical, delay: 0), to: task.id) }
         }
         guard case .success(.applied(let snapshot?))? = changed else {
             Issue.record("it was not changed")
@@ -123,7 +123,7 @@ import Testing
         #expect(cluster.waitUntil(timeout: .seconds(5)) { cluster.world.observations.runs.count == 1 })
         cluster.world.run(for: .seconds(1))
         let late = Self.call(cluster, at: 2) {
-            await $0.result { try await $0.applyChange(.change(priority: .low, delay: nil), to: task.id) }
+            await $0.result { try await $0.tasks.applyChange(.change(priority: .low, delay: nil), to: task.id) }
         }
         guard case .success(.rejected(.ended, _))? = late else {
             Issue.record("\(String(describing: late))")
@@ -136,9 +136,9 @@ import Testing
         let id = try #require(cluster.accepted.first).id
         cluster.world.nodes[0].crash(.kill)
         cluster.world.run(for: .seconds(10))
-        let page = Self.call(cluster, at: 1) { await $0.tasks(matching: TaskQuery(statuses: [.failed])) }
+        let page = Self.call(cluster, at: 1) { await $0.tasks.tasks(matching: TaskQuery(statuses: [.failed])) }
         #expect(page?.tasks.count == 3)
-        let received = Self.call(cluster, at: 2) { await $0.result { try await $0.applyChange(.retry, to: id) } }
+        let received = Self.call(cluster, at: 2) { await $0.result { try await $0.tasks.applyChange(.retry, to: id) } }
         guard case .success(.applied(let snapshot?))? = received else {
             Issue.record("\(String(describing: received))")
             return

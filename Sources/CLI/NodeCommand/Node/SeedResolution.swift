@@ -26,7 +26,7 @@ struct SeedResolver {
             logger.warning("cannot resolve seed \(seed.name) yet; retrying")
         }
         var known = initialSeeds
-        while !Task.isCancelled, await node.service.notReadyReason() != nil {
+        while !Task.isCancelled, await node.service.health.notReadyReason() != nil {
             do { try await Task.sleep(for: Self.interval) } catch { return }
             let found = await withCheckedContinuation { continuation in
                 DispatchQueue.global().async {

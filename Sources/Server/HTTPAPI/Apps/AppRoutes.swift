@@ -95,14 +95,15 @@ extension API {
             throw Problem.invalid("app", "\(nameRule), got \(quoted(request.pathParameter))")
         }
         let draft = try AppParser.parse(request.body, name: request.pathParameter, now: clock())
-        return try makeResponse(for: await service.declareApp(draft, isDryRun: isDryRun), isDryRun: isDryRun)
+        return try makeResponse(for: await service.settings.declareApp(draft, isDryRun: isDryRun), isDryRun: isDryRun)
     }
 
     /// Handles `DELETE /api/apps/{app}`.
     func handleDeleteApp(_ request: APIRequest) async throws -> Response {
         let isDryRun = try isDryRun(request)
         return try makeResponse(
-            for: await service.deleteApp(try findApp(for: request).name, isDryRun: isDryRun), isDryRun: isDryRun)
+            for: await service.settings.deleteApp(try findApp(for: request).name, isDryRun: isDryRun),
+            isDryRun: isDryRun)
     }
 
     private func isDryRun(_ request: APIRequest) throws(Problem) -> Bool {

@@ -63,7 +63,7 @@ extension API {
             throw Problem.invalid("?after", "cannot be combined with only_settings, which returns a single page")
         }
         do throws(BackupFailure) {
-            let page = try await service.exportBackup(after: after, onlySettings: onlySettings)
+            let page = try await service.backups.exportBackup(after: after, onlySettings: onlySettings)
             return Response(status: .ok, headers: [.contentType: Self.ndjsonMediaType], body: page.lines)
         } catch {
             throw Problem(error)
@@ -79,7 +79,8 @@ extension API {
         options.keepsSettings = try parseFlag("keep_settings", query)
         options.isForeign = try parseFlag("foreign", query)
         do throws(BackupFailure) {
-            return jsonResponse(ImportSummaryDocument(report: try await service.restoreBackup(request.body, options)))
+            return jsonResponse(
+                ImportSummaryDocument(report: try await service.backups.restoreBackup(request.body, options)))
         } catch {
             throw Problem(error)
         }

@@ -40,9 +40,9 @@ extension Route {
 extension API {
     fileprivate func fetchKeyReport(for request: APIRequest) async throws -> ClusterKeyReport {
         _ = try request.parseQuery(allowing: [])
-        guard let report = await service.clusterKeyReport() else {
+        guard let report = await service.security.clusterKeyReport() else {
             throw Problem.unavailable(
-                await service.notReadyReason() ?? "\(service.nodeName) has not joined a cluster yet")
+                await service.health.notReadyReason() ?? "\(service.nodeName) has not joined a cluster yet")
         }
         return report
     }
@@ -57,7 +57,7 @@ extension API {
         // require a key anyway.
         if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {
             report.isRequired = try await changeSettings(.requireClusterKey(isRequired)).requiresClusterKey
-        } else if await service.currentSettings()?.requiresClusterKey != false {
+        } else if await service.settings.currentSettings()?.requiresClusterKey != false {
             throw Problem.changeNotApplied(
                 "\(service.nodeName) could not verify that its cluster settings are up to date; try again")
         }

@@ -99,19 +99,19 @@ extension Operation.Parameter {
 extension API {
     /// Handles `GET /api/workers`.
     func handleListWorkers(_ request: APIRequest) async throws -> Response {
-        var document = WorkersDocument(await service.workerList())
+        var document = WorkersDocument(await service.monitoring.workerList())
         if restrictedToken != nil { document.removeTaskIDs() }
         return jsonResponse(document)
     }
 
     /// Handles `GET /api/cluster`.
     func handleGetCluster(_ request: APIRequest) async throws -> Response {
-        jsonResponse(ClusterDocument(await service.clusterReport()), reserving: 8192)
+        jsonResponse(ClusterDocument(await service.monitoring.clusterReport()), reserving: 8192)
     }
 
     /// Handles `GET /api/cluster/recovery`.
     func handlePreviewRecovery(_ request: APIRequest) async throws -> Response {
-        guard let report = await service.recoveryReport() else {
+        guard let report = await service.admin.recoveryReport() else {
             throw Problem.unavailable(
                 "\(service.nodeName) has not joined a cluster yet, so there is nothing to recover")
         }
@@ -124,7 +124,7 @@ extension API {
         guard let isGivingUp = Bool(giveUpText) else {
             throw Problem.invalid("?give_up", "must be true or false, got \(quoted(giveUpText))")
         }
-        switch await service.forceRecovery(abandoningLedgers: isGivingUp) {
+        switch await service.admin.forceRecovery(abandoningLedgers: isGivingUp) {
         case .forced(let view, let report):
             return jsonResponse(RecoveryDocument(report, forcedView: view), reserving: 4096)
         case .rejected(let reason): throw Problem(.notNeeded, reason)
@@ -140,7 +140,7 @@ extension API {
 
     private func startDraining(leave: Bool, status: String) -> Response {
         // Draining takes as long as the node's tasks run, so it is not awaited. Clients can poll `/api/cluster`.
-        Task { [service] in await service.drain(leave: leave) }
+        Task { [service] in await service.admin.drain(leave: leave) }
         return acceptedResponse(status, at: service.nodeName)
     }
 
@@ -150,12 +150,12 @@ extension API {
 
     /// Handles `GET /health`, which is meant for people. Probes use `/livez` and `/readyz`.
     func handleGetHealth(_ request: APIRequest) async throws -> Response {
-        jsonResponse(HealthDocument(await service.health()))
+        jsonResponse(HealthDocument(await service.health.nodeHealth()))
     }
 
     /// Handles `GET /livez`.
     func handleLivenessProbe(_ request: APIRequest) async throws -> Response {
-        guard await service.isLive() else {
+        guard await service.health.isLive() else {
             throw Problem.unavailable("the node's event loop has been unresponsive for 1s")
         }
         return jsonResponse(StatusDocument(status: "live", node: service.nodeName.rawValue))
@@ -163,9 +163,9 @@ extension API {
 
     /// Handles `GET /readyz`.
     func handleReadinessProbe(_ request: APIRequest) async throws -> Response {
-        if let reason = await service.notReadyReason() { throw Problem.unavailable(reason) }
-        if let reason = await service.replicaShortage() { throw Problem.unavailable(reason) }
-        if let reason = await service.rollingRestartBlocker() { throw Problem.unavailable(reason) }
+        if let reason = await service.health.notReadyReason() { throw Problem.unavailable(reason) }
+        if let reason = await service.health.replicaShortage() { throw Problem.unavailable(reason) }
+        if let reason = await service.health.rollingRestartBlocker() { throw Problem.unavailable(reason) }
         return jsonResponse(StatusDocument(status: "ready", node: service.nodeName.rawValue))
     }
 }

@@ -50,7 +50,7 @@ extension API {
     /// `/leave` on that node.
     func handleDrainNode(_ request: APIRequest, leave: Bool) async throws -> Response {
         let name = try nodeName(from: request)
-        try requireSuccess(await service.drainNode(name, leave: leave), from: name)
+        try requireSuccess(await service.admin.drainNode(name, leave: leave), from: name)
         return acceptedResponse(leave ? "leaving" : "draining", at: name)
     }
 
@@ -59,7 +59,7 @@ extension API {
         let name = try nodeName(from: request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         let change = try LogLevelParser.parse(request.body)
-        try requireSuccess(await service.setLogLevel(change.level, for: change.time, on: name), from: name)
+        try requireSuccess(await service.admin.setLogLevel(change.level, for: change.time, on: name), from: name)
         return jsonResponse(LogLevelDocument(node: name, level: change.level.rawValue, duration: change.time))
     }
 

@@ -69,7 +69,8 @@ extension API {
     /// Handles `GET /`.
     func handleGetDashboard(_ request: APIRequest) async throws -> Response {
         var response = try dashboardFileResponse("index.html", for: request)
-        response.headers[.contentSecurityPolicy] = contentSecurityPolicy(allowing: await service.clientAddresses())
+        response.headers[.contentSecurityPolicy] = contentSecurityPolicy(
+            allowing: await service.monitoring.clientAddresses())
         return response
     }
 

@@ -97,14 +97,14 @@ extension API {
         let parameters = try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name) + ["limit", "cursor"])
         var query = try parseDeadLetterQuery(parameters)
         try readPagination(parameters, into: &query)
-        let page = await service.tasks(matching: query)
+        let page = await service.tasks.tasks(matching: query)
         return jsonResponse(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
     }
 
     /// Handles `GET /api/dead-letters/groups`.
     func handleGroupDeadLetters(_ request: APIRequest) async throws -> Response {
         let query = try parseDeadLetterQuery(try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name)))
-        let document = DeadLetterGroupsDocument(await service.deadLetterGroups(matching: query))
+        let document = DeadLetterGroupsDocument(await service.deadLetters.deadLetterGroups(matching: query))
         return jsonResponse(document, reserving: 256 + 512 * document.groups.count)
     }
 
@@ -113,7 +113,7 @@ extension API {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         let task = try await mapLookupErrors(forTask: id, gone: deadLetterGoneProblem(id)) {
-            try await service.task(id, wait: nil).get()
+            try await service.tasks.task(id, wait: nil).get()
         }
         guard task.status == .failed else {
             throw Problem(.notFound, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
@@ -130,7 +130,8 @@ extension API {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         // A cancelled or expired task could be retried, but is not a dead letter.
-        if case .found(let task) = await service.task(id, wait: nil), task.status.isFinal, task.status != .failed {
+        if case .found(let task) = await service.tasks.task(id, wait: nil), task.status.isFinal, task.status != .failed
+        {
             throw Problem(.wrongState, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
         }
 
@@ -159,7 +160,8 @@ extension API {
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         switch try DeadLetterFilterParser.parse(request.body, isPurge: isPurge) {
         case .matching(let bulkChange):
-            return jsonResponse(DeadLetterChangeDocument(await service.changeDeadLetters(bulkChange), isPurge: isPurge))
+            return jsonResponse(
+                DeadLetterChangeDocument(await service.deadLetters.changeDeadLetters(bulkChange), isPurge: isPurge))
         case .ids(let ids): return jsonResponse(await applyChange(isPurge ? .purge : .retry, toDeadLetters: ids))
         }
     }
@@ -171,7 +173,7 @@ extension API {
         var workflows: [TaskID: TaskID] = [:]
         var notDeadLetters: Set<TaskID> = []
         for id in change == .retry ? ids : [] {
-            guard case .found(let task) = await service.task(id, wait: nil) else { continue }
+            guard case .found(let task) = await service.tasks.task(id, wait: nil) else { continue }
             // A cancelled or expired task could be retried, but is not a dead letter.
             if task.status != .failed { notDeadLetters.insert(id) }
             if let part = task.spec.workflow, part.isStep { workflows[id] = part.workflow }
@@ -180,7 +182,7 @@ extension API {
         var changed: [TaskID] = []
         for id in ids {
             // Dropped: the response lists the task as skipped.
-            switch notDeadLetters.contains(id) ? nil : try? await service.applyChange(change, to: id) {
+            switch notDeadLetters.contains(id) ? nil : try? await service.tasks.applyChange(change, to: id) {
             case .applied:
                 changed.append(id)
                 if let workflow = workflows[id] { retried.insert(workflow) }
@@ -190,7 +192,9 @@ extension API {
             }
         }
         document.count = changed.count
-        if change == .retry, !changed.isEmpty { document.id = await service.trackRetry(of: changed)?.description }
+        if change == .retry, !changed.isEmpty {
+            document.id = await service.deadLetters.trackRetry(of: changed)?.description
+        }
         return document
     }
 }

@@ -47,7 +47,7 @@ extension Route {
                 problems: [.invalidInput]),
             handler: { api, request in
                 _ = try request.parseQuery(allowing: [])
-                return api.jsonResponse(AlertsDocument(LegacyAlertsDocument(await api.service.alerts())))
+                return api.jsonResponse(AlertsDocument(LegacyAlertsDocument(await api.service.monitoring.alerts())))
             }),
         Route(
             method: .get, path: "/api/troubles", scope: .read, replacedBy: "/api/alerts",
@@ -59,7 +59,7 @@ extension Route {
                 problems: [.invalidInput]),
             handler: { api, request in
                 _ = try request.parseQuery(allowing: [])
-                return api.jsonResponse(LegacyAlertsDocument(await api.service.alerts()))
+                return api.jsonResponse(LegacyAlertsDocument(await api.service.monitoring.alerts()))
             }),
     ]
 }
@@ -68,7 +68,8 @@ extension API {
     /// Handles `GET /api/errors`.
     fileprivate func handleListErrors(_ request: APIRequest) async throws -> Response {
         let query = try parseDeadLetterQuery(try request.parseQuery(allowing: ["queue", "task_type", "text"]))
-        let overview = await service.errorGroups(matching: TaskQuery(queue: query.queue, taskType: query.taskType))
+        let overview = await service.deadLetters.errorGroups(
+            matching: TaskQuery(queue: query.queue, taskType: query.taskType))
         let document = ErrorsDocument(overview, text: query.text)
         return jsonResponse(document, reserving: 256 + 1024 * document.errors.count)
     }
@@ -82,7 +83,7 @@ extension API {
                 "must be the `id` from a retry response, such as 5f3a9c01-37, got \(quoted(request.pathParameter))"
             )
         }
-        return jsonResponse(RetryProgressDocument(await service.outcome(of: id)))
+        return jsonResponse(RetryProgressDocument(await service.deadLetters.outcome(of: id)))
     }
 }
 

@@ -157,7 +157,7 @@ final class EventHub: @unchecked Sendable {
         guard !isFetchingStats else { return }
         isFetchingStats = true
         Task(executorPreference: scheduler.taskExecutor) { [self] in
-            let stats = await service.liveStats()
+            let stats = await service.monitoring.liveStats()
             scheduler.execute { self.handleStats(stats) }
         }
     }
@@ -182,7 +182,7 @@ final class EventHub: @unchecked Sendable {
         guard !isReporting else { return }
         (isReporting, isReportDue, reportedAt) = (true, false, scheduler.now)
         Task { [self] in
-            let document = ClusterDocument(await service.clusterReport())
+            let document = ClusterDocument(await service.monitoring.clusterReport())
             scheduler.execute { [self] in
                 isReporting = false
                 broadcast(.cluster) { $0.put(.cluster, document) }

@@ -141,7 +141,7 @@ extension API {
             guard let id = TaskID(String(name)) else {
                 throw Problem.invalid("?task", "must be comma-separated task IDs (UUIDs), got \(quoted(name))")
             }
-            if case .unknown = await service.task(id, wait: nil) { throw taskNotFoundProblem(id) }
+            if case .unknown = await service.tasks.task(id, wait: nil) { throw taskNotFoundProblem(id) }
             try await requireWithinPatterns(id)
             if !ids.contains(id) { ids.append(id) }
         }
@@ -179,7 +179,7 @@ extension API {
             throw Problem.invalid(
                 "?seconds", "must be an integer from 1 to \(Limits.statsSamples), got \(quoted(text))")
         }
-        let history = await service.recentSamples(seconds: seconds)
+        let history = await service.monitoring.recentSamples(seconds: seconds)
         return jsonResponse(SampleHistoryDocument(history, seconds: seconds, until: clock()), reserving: 32 << 10)
     }
 }

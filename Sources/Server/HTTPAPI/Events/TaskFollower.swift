@@ -77,7 +77,7 @@ final class TaskFollower: @unchecked Sendable {
 
     private func pollTask(_ id: TaskID, _ pollID: Int) {
         Task(executorPreference: scheduler.taskExecutor) { [self] in
-            let lookup = await service.task(id, wait: nil)
+            let lookup = await service.tasks.task(id, wait: nil)
             scheduler.execute { self.handleLookup(lookup, of: id, pollID) }
         }
     }

@@ -97,7 +97,7 @@ extension API {
         let gone = Problem(.resultExpired, "task \(id) has finished and is no longer stored", id: id)
         let outcome: ExternalCompletionOutcome = try await mapLookupErrors(forTask: id, gone: gone) {
             do {
-                return try await service.completeExternally(id, with: completion)
+                return try await service.tasks.completeExternally(id, with: completion)
             } catch TaskLookupError.archived(let document) {
                 return try Self.outcome(ofArchived: document)
             }
@@ -173,7 +173,9 @@ extension API {
     }
 
     func requireCurrentFeatureLevel() async throws(Problem) {
-        if let rejection = await service.raiseFeatureLevel() { throw submissionProblem(for: rejection, taskType: "") }
+        if let rejection = await service.settings.raiseFeatureLevel() {
+            throw submissionProblem(for: rejection, taskType: "")
+        }
     }
 }
 

@@ -67,7 +67,7 @@ extension API {
     func handleGetMetricsHistory(_ parameters: [String: String]) async throws -> Response {
         let query = try parseHistoryQuery(parameters)
         try requireWithinPatterns(filter: parameters)
-        var report = await service.metricsHistory(matching: query)
+        var report = await service.history.metricsHistory(matching: query)
         if let token = restrictedToken {
             report.annotations = report.annotations.map { mark in
                 HistoryAnnotation(
@@ -144,7 +144,7 @@ extension API {
             let end = ArchiveEntry.Key(finishedAt: until)
             query.before = min(query.before ?? end, end)
         }
-        var report = await service.archivedTasks(matching: query)
+        var report = await service.history.archivedTasks(matching: query)
         // The archive is sorted by finish time, so the range ends at the first task before `since`.
         if let since = range.since {
             report.page.tasks.removeAll { $0.key.finishedAt < since }

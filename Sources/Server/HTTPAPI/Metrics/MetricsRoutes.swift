@@ -42,7 +42,7 @@ extension Route {
 extension API {
     /// Handles `GET /metrics`.
     func handleGetMetrics() async -> Response {
-        let text = PrometheusText(await (service.metrics() + requestMetrics.metrics).withDeprecatedNames)
+        let text = PrometheusText(await (service.monitoring.metrics() + requestMetrics.metrics).withDeprecatedNames)
         return Response(status: .ok, headers: [.contentType: PrometheusText.contentType], body: text.bytes)
     }
 
@@ -53,7 +53,7 @@ extension API {
         if let queue, !NodeName.isValid(queue) {
             throw .invalid("?queue", "\(nameRule), got \(quoted(queue))")
         }
-        let report = await service.scalingReport(at: clock())
+        let report = await service.monitoring.scalingReport(at: clock())
         // An estimate without the nodes that are too busy to respond would make an autoscaler remove capacity.
         guard report.missing.isEmpty else {
             let names = report.missing.map(\.rawValue).joined(separator: ", ")

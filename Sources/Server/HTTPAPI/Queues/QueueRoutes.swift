@@ -50,12 +50,13 @@ extension Operation.Parameter {
 extension API {
     /// Handles `GET /api/queues`.
     func handleListQueues(_ request: APIRequest) async throws -> Response {
-        jsonResponse(QueuesDocument(await service.queueSummaries()))
+        jsonResponse(QueuesDocument(await service.monitoring.queueSummaries()))
     }
 
     /// Handles `GET /api/queues/{queue}`.
     func handleGetQueue(_ request: APIRequest) async throws -> Response {
-        guard let queue = await service.queueSummaries().first(where: { $0.name == request.pathParameter }) else {
+        guard let queue = await service.monitoring.queueSummaries().first(where: { $0.name == request.pathParameter })
+        else {
             throw Problem(
                 .notFound,
                 "queue \(quoted(request.pathParameter)) not found; a queue exists once it has tasks or settings")

@@ -5,7 +5,7 @@ import ApusViews
 /// Reads and changes the cluster settings, which include queues, task types, subscriptions, schedules and apps.
 extension API {
     func currentSettings() throws(Problem) -> ClusterSettings {
-        guard let settings = service.settings else {
+        guard let settings = service.settings.lastSeen else {
             throw .unavailable("\(service.nodeName) has not joined a cluster yet")
         }
         return settings
@@ -13,7 +13,7 @@ extension API {
 
     /// Applies a change to the cluster settings, and returns the updated settings.
     func changeSettings(_ operation: SettingsOperation) async throws(Problem) -> ClusterSettings {
-        switch await service.changeSettings(operation) {
+        switch await service.settings.changeSettings(operation) {
         case .applied(let settings): return settings
         case .rejected(let rejection): throw .settingsRejected(rejection)
         case .unavailable(let reason): throw .changeNotApplied(reason)

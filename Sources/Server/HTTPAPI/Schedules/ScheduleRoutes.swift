@@ -57,7 +57,7 @@ extension API {
     /// Handles `GET /api/schedules`.
     func handleListSchedules(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        let reports = await service.schedules(named: nil)
+        let reports = await service.schedules.schedules(named: nil)
         return jsonResponse(SchedulesDocument(reports), reserving: 256 + 1024 * reports.count)
     }
 
@@ -65,7 +65,7 @@ extension API {
     func handleGetSchedule(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         guard NodeName.isValid(request.pathParameter),
-            let report = await service.schedules(named: request.pathParameter).first
+            let report = await service.schedules.schedules(named: request.pathParameter).first
         else {
             throw scheduleNotFoundProblem(for: request)
         }
@@ -81,10 +81,10 @@ extension API {
             throw Problem.invalid("schedule", "\(nameRule), got \(quoted(name))")
         }
         let now = clock()
-        let draft = try ScheduleParser.parse(request.body, name: name, now: now, settings: service.settings)
+        let draft = try ScheduleParser.parse(request.body, name: name, now: now, settings: service.settings.lastSeen)
         try await declareTypes(of: request)
         if draft.task.needsNewFeatureLevel { try await requireCurrentFeatureLevel() }
-        switch await service.setSchedule(draft) {
+        switch await service.schedules.setSchedule(draft) {
         case .created(let report):
             return jsonResponse(
                 ScheduleDocument(report), status: .created, headers: [.location: "/api/schedules/\(name)"],
@@ -106,7 +106,7 @@ extension API {
     func handleDeleteSchedule(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         guard NodeName.isValid(request.pathParameter) else { throw scheduleNotFoundProblem(for: request) }
-        switch await service.changeSettings(.deleteSchedule(request.pathParameter)) {
+        switch await service.settings.changeSettings(.deleteSchedule(request.pathParameter)) {
         case .applied: return Response(status: .noContent)
         case .rejected(let rejection): throw scheduleProblem(for: rejection, request)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)

@@ -29,7 +29,7 @@ struct APIResponder: Sendable {
         let requestOrigin: OriginGuard.RequestOrigin
         do {
             requestOrigin = try await api.originGuard.checkOrigin(of: request.head) {
-                await api.service.clientAddresses()
+                await api.service.monitoring.clientAddresses()
             }
         } catch {
             return error.response.withCacheAndCORSHeaders(for: .untrusted)

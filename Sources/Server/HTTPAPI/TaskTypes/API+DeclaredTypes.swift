@@ -15,7 +15,7 @@ extension API {
     func declareTypes(of request: APIRequest) async throws {
         let types = try Self.declaredTypes(request.headers)
         try requireWithinPatterns(types: types)
-        guard !types.isEmpty, await !service.declareTaskTypes(types) else { return }
+        guard !types.isEmpty, await !service.taskTypes.declareTaskTypes(types) else { return }
         throw Problem.tooManyTypes
     }
 

@@ -55,7 +55,7 @@ extension API {
     /// Handles `GET /api/task-types`.
     func handleListTaskTypes(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        let reports = await service.taskTypeReports()
+        let reports = await service.taskTypes.taskTypeReports()
         return jsonResponse(TaskTypesDocument(reports), reserving: 128 * (reports.count + 1))
     }
 
@@ -71,7 +71,9 @@ extension API {
             )
         }
         let fields = try TaskTypeChangeParser.parse(request.body)
-        guard service.signsCallbacks || !fields.contains(where: { if case .endpoint(_?) = $0 { true } else { false } })
+        guard
+            service.submission.signsCallbacks
+                || !fields.contains(where: { if case .endpoint(_?) = $0 { true } else { false } })
         else {
             throw Problem.endpointUnsigned
         }
@@ -82,7 +84,7 @@ extension API {
     /// Handles `DELETE /api/task-types/{type}`.
     func handleRemoveTaskType(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        guard await service.deleteTaskType(request.pathParameter) else {
+        guard await service.taskTypes.deleteTaskType(request.pathParameter) else {
             throw Problem(.notFound, "task type \(quoted(request.pathParameter)) is not registered by any worker")
         }
         return Response(status: .noContent)

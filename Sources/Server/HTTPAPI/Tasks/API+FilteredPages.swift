@@ -14,7 +14,7 @@ extension API {
         scan.limit = max(query.limit, APILimits.scannedPageSize)
         var page = TaskPage(tasks: [], next: nil, missing: [])
         for _ in 0..<APILimits.scannedPages {
-            let part = await service.tasks(matching: scan)
+            let part = await service.tasks.tasks(matching: scan)
             page.tasks += await keep(part.tasks)
             page.missing = Set(page.missing + part.missing).sorted()
             page.next = part.next

@@ -86,7 +86,7 @@ extension API {
     /// Without this check, a token with only the `submit` scope could send a backup to any destination or have
     /// arbitrary content signed as a webhook. A restricted token could start any workflow.
     private func requireReplaceablePayload(of id: TaskID) async throws(Problem) {
-        switch await service.task(id, wait: nil) {
+        switch await service.tasks.task(id, wait: nil) {
         case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
             throw Problem.invalid(
                 "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
@@ -104,7 +104,9 @@ extension API {
     func applyChange(_ change: TaskChange, toTask id: TaskID) async throws -> Response {
         let ended = "task \(id) has finished and is no longer stored on any node; submit it again"
         let gone = change == .purge ? deadLetterGoneProblem(id) : Problem(.alreadyFinished, ended, id: id)
-        switch try await mapLookupErrors(forTask: id, gone: gone, { try await service.applyChange(change, to: id) }) {
+        switch try await mapLookupErrors(
+            forTask: id, gone: gone, { try await service.tasks.applyChange(change, to: id) })
+        {
         case .applied(let task?): return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
         case .applied(nil): return jsonResponse(PurgedDocument(id: id))
         case .rejected(let decision, let task): throw taskChangeProblem(for: decision, task, id)
@@ -178,7 +180,7 @@ extension API {
             throw Problem.invalid("?at", "must not be in the future; the current time is \(clock().rfc3339)")
         }
         switch try await mapLookupErrors(
-            forTask: id, gone: historyGoneProblem(id), { try await service.task(id, at: time) })
+            forTask: id, gone: historyGoneProblem(id), { try await service.tasks.task(id, at: time) })
         {
         case .found(let task): return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
         case .notAccepted(let first):
@@ -195,7 +197,7 @@ extension API {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         let diagnosis = try await mapLookupErrors(forTask: id, gone: historyGoneProblem(id)) {
-            try await service.diagnosis(of: id)
+            try await service.tasks.diagnosis(of: id)
         }
         return jsonResponse(TaskEventsDocument(diagnosis), reserving: 256 + 256 * diagnosis.transitions.count)
     }
@@ -212,7 +214,7 @@ extension API {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         do {
-            var diagnosis = try await service.diagnosis(of: id)
+            var diagnosis = try await service.tasks.diagnosis(of: id)
             // A caller that can read a workflow can also list its steps.
             let mayList = diagnosis.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
             if let token = caller?.token, token.hasPatterns || !mayList {

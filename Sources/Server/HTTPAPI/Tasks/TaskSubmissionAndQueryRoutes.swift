@@ -221,7 +221,7 @@ extension API {
         let outcome: SubmissionParser.Outcome
         do {
             var parser = JSONPullParser(body)
-            outcome = try SubmissionParser.parse(&parser, now: clock(), key: key, settings: service.settings)
+            outcome = try SubmissionParser.parse(&parser, now: clock(), key: key, settings: service.settings.lastSeen)
             try parser.finish()
         } catch {
             throw Problem.malformed(error)
@@ -337,7 +337,7 @@ extension API {
     /// Returns the status of the task that delivers this task's webhook. Nil if there is no such task or it cannot be
     /// found.
     private func callbackStatus(of task: TaskSnapshot) async -> TaskStatus? {
-        guard let id = task.webhookTaskID, case .found(let delivery) = await service.task(id, wait: nil) else {
+        guard let id = task.webhookTaskID, case .found(let delivery) = await service.tasks.task(id, wait: nil) else {
             return nil
         }
         return delivery.status
@@ -370,9 +370,9 @@ extension API {
     private func fetchTask(_ id: TaskID, _ wait: RequestedWait?, _ request: APIRequest) async -> TaskLookup {
         // Twice the size is reserved: for the result itself, and for the document that contains it.
         let hasCapacity = { @Sendable [client = request.client] bytes in await client.reserveResponseBytes(2 * bytes) }
-        guard let wait else { return await service.task(id, wait: nil, hasCapacity: hasCapacity) }
+        guard let wait else { return await service.tasks.task(id, wait: nil, hasCapacity: hasCapacity) }
         let lookup = await runUntilClientDisconnects(request.client) { [service] in
-            await service.task(id, wait: wait.duration, hasCapacity: hasCapacity)
+            await service.tasks.task(id, wait: wait.duration, hasCapacity: hasCapacity)
         }
         return authorizationProblem(for: .task).map { .unavailable($0.document.detail) } ?? lookup
     }
@@ -405,7 +405,7 @@ extension API {
             orPrefix: Self.metadataPrefix)
         let query = try parseTaskQuery(parameters)
         let onlyApprovals = try parseFlag("awaiting_approval", parameters)
-        let page = onlyApprovals ? await tasksAwaitingApproval(query) : await service.tasks(matching: query)
+        let page = onlyApprovals ? await tasksAwaitingApproval(query) : await service.tasks.tasks(matching: query)
         return jsonResponse(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
     }
 
@@ -435,7 +435,8 @@ extension API {
         // Counting is fast, and a dry run needs a single response, because partial results from several nodes could
         // overlap.
         if isDryRun { query.scanLimit = nil }
-        return jsonResponse(CancelledDocument(await service.cancelAll(query, isDryRun: isDryRun), isDryRun: isDryRun))
+        return jsonResponse(
+            CancelledDocument(await service.tasks.cancelAll(query, isDryRun: isDryRun), isDryRun: isDryRun))
     }
 
     func parseFlag(_ name: String, _ parameters: [String: String]) throws(Problem) -> Bool {
@@ -467,7 +468,7 @@ extension API {
         let id = try taskID(from: request)
         try await requireWorkflowWithinPatterns(of: id)
         let gone = Problem(.alreadyFinished, "task \(id) has already finished and cannot be cancelled", id: id)
-        switch try await mapLookupErrors(forTask: id, gone: gone, { try await service.cancel(id) }) {
+        switch try await mapLookupErrors(forTask: id, gone: gone, { try await service.tasks.cancel(id) }) {
         case .cancelled(let task): return jsonResponse(TaskDocument(task), reserving: estimatedDocumentSize(of: task))
         case .requested(let task):
             return jsonResponse(TaskDocument(task), status: .accepted, reserving: estimatedDocumentSize(of: task))

@@ -53,12 +53,14 @@ extension API {
         guard let token = restrictedToken, try await isWithinPatterns(id) == false else { return nil }
         var document: TaskDocument?
         var isParent = authenticator?.recentLeases.containsChild(of: id, for: token) == true
-        switch await service.task(id, wait: nil) {
+        switch await service.tasks.task(id, wait: nil) {
         case .found(let task):
             document = TaskDocument(task)
             // The lease may have come from another node.
             // Dropped: without the workflow, the caller gets 404 as for any other task.
-            if !isParent, let root = task.spec.workflow?.workflow, let steps = try? await service.workflow(root).tasks {
+            if !isParent, let root = task.spec.workflow?.workflow,
+                let steps = try? await service.workflows.workflow(root).tasks
+            {
                 isParent = steps.contains { child in
                     token.covers(queue: child.spec.queue) && token.covers(type: child.spec.type)
                         && (child.spec.dependencies.parents.contains(id)
@@ -85,9 +87,9 @@ extension API {
     func requireWorkflowWithinPatterns(of id: TaskID) async throws(Problem) {
         guard let token = restrictedToken else { return }
         do throws(TaskLookupError) {
-            let task = try await service.task(id, wait: nil).get()
+            let task = try await service.tasks.task(id, wait: nil).get()
             guard let part = task.spec.workflow, part.isStep, !task.spec.isSubscriptionTask else { return }
-            let workflow = try await service.workflow(part.workflow)
+            let workflow = try await service.workflows.workflow(part.workflow)
             let specs = workflow.tasks.map(\.spec)
             let followUps =
                 specs.compactMap(\.workflow?.compensation) + (workflow.root.spec.plan?.callbacks.map(\.followUp) ?? [])
@@ -121,7 +123,7 @@ extension API {
     private func isWithinPatterns(_ id: TaskID) async throws(Problem) -> Bool? {
         guard let token = restrictedToken else { return true }
         let target: (queue: String, type: String)
-        switch await service.task(id, wait: nil) {
+        switch await service.tasks.task(id, wait: nil) {
         case .found(let task): target = (task.spec.queue, task.spec.type)
         case .archived(let document):
             // Dropped: a record that is not a task document is a workflow or corrupt, and matches no pattern.

@@ -75,7 +75,7 @@ public final class TokenAuthenticator: Sendable {
     var hasRootToken: Bool { state.withLock { !$0.rootDigests.isEmpty } }
 
     private var isRequired: Bool {
-        isAlwaysRequired || !isOnLoopback && (service.tokenRules?.isRequired ?? hasRootToken)
+        isAlwaysRequired || !isOnLoopback && (service.security.tokenRules?.isRequired ?? hasRootToken)
     }
 
     // MARK: Checking requests
@@ -87,14 +87,16 @@ public final class TokenAuthenticator: Sendable {
         guard scope != .none else { return nil }
         guard let text = Caller.token(in: request.headers), isRequired || hasTokens(ofSameKindAs: text) else {
             guard !isRequired else { throw .missingToken(at: service.nodeName) }
-            if !isOnLoopback, let host = request.client.host { service.recordUnauthenticatedRequest(from: host) }
+            if !isOnLoopback, let host = request.client.host {
+                service.security.recordUnauthenticatedRequest(from: host)
+            }
             return nil
         }
         let digest = Caller.digest(of: text)
         if state.withLock({ $0.rootDigests.contains(digest) }) { return .root(digest) }
-        let hasCurrentSettings = service.hasLatestSettings
+        let hasCurrentSettings = service.security.hasLatestSettings
         let now = clock()
-        let known = service.tokenRules?.token(withDigest: digest)
+        let known = service.security.tokenRules?.token(withDigest: digest)
         if let known, !known.hasExpired(at: now) { return Caller(token: known) }
         let isRoot = Caller.hasRootPrefix(text)
         // The token may have been created in a view that this node has not installed yet.
@@ -121,7 +123,7 @@ public final class TokenAuthenticator: Sendable {
     /// Returns whether this node has any token of the same kind (root or regular). If not, the client's token is
     /// ignored, so that a token for another cluster in the client's environment does not lock the client out.
     private func hasTokens(ofSameKindAs text: Substring) -> Bool {
-        Caller.hasRootPrefix(text) ? hasRootToken : service.tokenRules?.tokens.isEmpty == false
+        Caller.hasRootPrefix(text) ? hasRootToken : service.security.tokenRules?.tokens.isEmpty == false
     }
 
     /// Throws unless the caller may use a route of this scope now. The request counts toward the token's rate limit.
@@ -144,7 +146,7 @@ public final class TokenAuthenticator: Sendable {
         guard scope != .none else { return nil }
         guard let caller else { return isRequired ? .missingToken(at: service.nodeName) : nil }
         if let problem = invalidTokenProblem(for: caller) { return problem }
-        let isSafe = caller.isRoot || scope == .watch || scope == .any || service.hasLatestSettings
+        let isSafe = caller.isRoot || scope == .watch || scope == .any || service.security.hasLatestSettings
         return isSafe ? nil : .cannotVerifyToken(service.nodeName)
     }
 
@@ -155,7 +157,7 @@ public final class TokenAuthenticator: Sendable {
         let isKnown =
             caller.isRoot
             ? state.withLock { $0.rootDigests.contains(token.digest) }
-            : service.tokenRules?.token(withDigest: token.digest) != nil
+            : service.security.tokenRules?.token(withDigest: token.digest) != nil
         guard isKnown else { return .unauthorized("token \(token.name) was revoked") }
         return token.hasExpired(at: clock()) ? .tokenExpired(token) : nil
     }

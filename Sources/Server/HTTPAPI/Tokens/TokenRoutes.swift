@@ -144,7 +144,7 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let isRequired = try currentSettings().requiresTokens
         try await requireClusterTokenSupport()
-        let report = await service.unauthenticatedClients()
+        let report = await service.security.unauthenticatedClients()
         return jsonResponse(
             AccessDocument(required: isRequired, withoutToken: report.hosts, missing: report.missing.map(\.rawValue)))
     }
@@ -173,7 +173,7 @@ extension API {
     /// Throws unless all members support API tokens. An older member would accept every request, and could not decode
     /// the view.
     private func requireClusterTokenSupport() async throws(Problem) {
-        switch await service.upgradeBlockerForTokens() {
+        switch await service.security.upgradeBlockerForTokens() {
         case nil: break
         case .memberTooOld(let node):
             throw Problem(

@@ -133,7 +133,7 @@ extension API {
                     + "start a worker, or change or delete the \(noun); nothing was published")
         case .unavailable:
             throw Problem.unavailable(
-                await service.notReadyReason()
+                await service.health.notReadyReason()
                     ?? "\(service.nodeName) could not verify that its subscriptions are up to date; try again")
         }
     }
@@ -142,7 +142,7 @@ extension API {
     private func replayedPublishResponse(_ id: TaskID, on topic: String) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
         do {
-            let workflow = try await service.workflow(id)
+            let workflow = try await service.workflows.workflow(id)
             return jsonResponse(PublishedDocument(topic: topic, WorkflowDocument(workflow)), headers: headers)
         } catch .archived(let bytes) {
             // Dropped: the client gets an error that reports the record as corrupt.
@@ -198,7 +198,7 @@ extension API {
         let (subscription, task) = try TopicParser.parseSubscription(name, request.body, now: clock())
         try await declareTypes(of: request)
         // A subscription with an unknown task type would make every matching message fail for all subscribers.
-        let types = service.taskTypes
+        let types = service.taskTypes.names
         if let type = task.requiredTypes.first(where: {
             !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isExternalWait)
         }) {
@@ -206,7 +206,7 @@ extension API {
                 type, nearest: nearestName(to: type, among: types),
                 at: type == task.type ? "/task/task_type" : "/task/payload")
         }
-        guard task.callbackURL == nil || service.signsCallbacks else { throw Problem.callbackUnsigned }
+        guard task.callbackURL == nil || service.submission.signsCallbacks else { throw Problem.callbackUnsigned }
         if task.needsNewFeatureLevel { try await requireCurrentFeatureLevel() }
         let isNew = try !currentSettings().subscriptions.contains { $0.name == name }
         _ = try await changeSettings(.subscribe(subscription))

@@ -134,10 +134,10 @@ extension API {
         outcomes = try await failingForbiddenWaits(outcomes)
         var settled =
             outcomes.isEmpty
-            ? (verdicts: [], tasks: []) : await service.reportOutcomes(outcomes, andLease: leaseRequest)
+            ? (verdicts: [], tasks: []) : await service.workers.reportOutcomes(outcomes, andLease: leaseRequest)
         if request.client.hasLeft, !settled.tasks.isEmpty {
             // The worker has disconnected, so its tasks are released now instead of when their leases expire.
-            _ = await service.reportOutcomes(settled.tasks.map { ($0.lease, .released) })
+            _ = await service.workers.reportOutcomes(settled.tasks.map { ($0.lease, .released) })
             settled.tasks = []
         }
         let verdicts = verdictDocuments(settled.verdicts, for: outcomes)
@@ -153,13 +153,13 @@ extension API {
         let response: LeaseResponse =
             settled.tasks.isEmpty
             ? await runUntilClientDisconnects(request.client) { [service, leaseRequest] in
-                await service.leaseTasks(leaseRequest)
+                await service.workers.leaseTasks(leaseRequest)
             }
             : .tasks(settled.tasks, stopped: [])
         switch response {
         case .tasks(let tasks, let stopped):
             if let problem = authorizationProblem(for: .work) {
-                _ = await service.reportOutcomes(tasks.map { ($0.lease, .released) })
+                _ = await service.workers.reportOutcomes(tasks.map { ($0.lease, .released) })
                 throw problem
             }
             if restrictedToken != nil { authenticator?.recentLeases.recordLeases(tasks) }
@@ -191,7 +191,7 @@ extension API {
         let outcomes = try LeaseParser.parseOutcomes(request.body)
         try await requireWithinPatterns(outcomes.map(\.lease))
         let verdicts = verdictDocuments(
-            await service.reportOutcomes(try await failingForbiddenWaits(outcomes)), for: outcomes)
+            await service.workers.reportOutcomes(try await failingForbiddenWaits(outcomes)), for: outcomes)
         return jsonResponse(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
     }
 
@@ -211,7 +211,9 @@ extension API {
         let lease = try workerLease(from: request)
         _ = try request.parseQuery(allowing: [])
         if !request.body.isEmpty { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
-        switch await service.reportOutcomes(try await failingForbiddenWaits([(lease, try outcome(request.body))])).first
+        switch await service.workers.reportOutcomes(
+            try await failingForbiddenWaits([(lease, try outcome(request.body))])
+        ).first
         {
         case .settled(let isRecorded, let status, let next):
             return jsonResponse(VerdictDocument(lease, isRecorded: isRecorded, status: status, nextAttemptAt: next))
@@ -230,7 +232,7 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         let leaseDuration = try LeaseParser.parseLeaseDuration(request.body)
-        guard let stopped = await service.extendLeases([lease], by: leaseDuration) else {
+        guard let stopped = await service.workers.extendLeases([lease], by: leaseDuration) else {
             throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
         if let reason = stopped.first?.reason { throw Problem.leaseNoLongerValid(lease, reason) }
@@ -243,7 +245,7 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         let update = try LeaseParser.parseProgress(request.body, of: lease.attempt, at: clock())
-        switch await service.reportProgress(update, for: lease) {
+        switch await service.workers.reportProgress(update, for: lease) {
         case .recorded: return jsonResponse(RecordedProgressDocument(lease))
         case .stop(let reason): throw Problem.leaseNoLongerValid(lease, reason)
         case nil: throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")

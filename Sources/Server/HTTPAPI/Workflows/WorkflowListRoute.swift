@@ -37,8 +37,9 @@ extension API {
         if statuses.contains("paused"), !statuses.contains("running") {
             document = await pausedOrFinishedWorkflows(query)
         } else {
-            let page = await service.tasks(matching: query)
-            document = WorkflowListDocument(page, progressByID: await service.workflowProgress(of: page.tasks))
+            let page = await service.tasks.tasks(matching: query)
+            document = WorkflowListDocument(
+                page, progressByID: await service.workflows.workflowProgress(of: page.tasks))
         }
         return jsonResponse(document, reserving: 256 + 512 * document.workflows.count)
     }
@@ -50,7 +51,7 @@ extension API {
         var unresponsiveOwners: [NodeName] = []
         var found = await fetchFilteredPage(of: query) { roots in
             let candidates = roots.filter { $0.status.isFinal || $0.spec.plan?.pausesOnFailure == true }
-            let reported = await service.workflowProgress(of: candidates)
+            let reported = await service.workflows.workflowProgress(of: candidates)
             progressByID.merge(reported) { $1 }
             unresponsiveOwners += candidates.filter { !$0.status.isFinal && reported[$0.id] == nil }.compactMap(\.owner)
             return candidates.filter {

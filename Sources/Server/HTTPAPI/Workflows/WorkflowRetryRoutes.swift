@@ -64,15 +64,15 @@ extension API {
                 + "again, and set \"on_task_failure\": \"pause\" to keep a workflow available for retry", id: id)
         let outcome = try await mapLookupErrors(forWorkflow: id, gone: gone) {
             // This lookup fails for a task that is not a workflow, which this route must not retry.
-            _ = try await service.workflow(id)
+            _ = try await service.workflows.workflow(id)
             try await requireCurrentFeatureLevel()
-            return try await service.applyChange(.retryWithPayloads(payloads), to: id)
+            return try await service.tasks.applyChange(.retryWithPayloads(payloads), to: id)
         }
         if case .rejected(let decision, let root) = outcome {
             throw workflowRetryProblem(for: decision, root, id, gone: gone)
         }
         // Dropped: the client needs to know that the workflow resumed, not why the lookup failed.
-        guard let workflow = try? await service.workflow(id) else {
+        guard let workflow = try? await service.workflows.workflow(id) else {
             throw Problem(.unconfirmed, "workflow \(id) has resumed, but its current state is unavailable", id: id)
         }
         return jsonResponse(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
@@ -118,7 +118,7 @@ extension API {
             "the dependencies of task \(id) are no longer stored, because the task or its workflow has finished", id: id
         )
         let page = try await mapLookupErrors(forTask: id, gone: gone) {
-            try await service.parents(of: id, after: query.before)
+            try await service.workflows.parents(of: id, after: query.before)
         }
         return jsonResponse(
             ParentPageDocument(page), reserving: page.parents.reduce(64) { $0 + 128 + ($1.outcome?.cost ?? 0) })

@@ -98,12 +98,12 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let key = try idempotencyKey(from: request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
-        var draft = try WorkflowParser.parse(request.body, now: clock(), key: key, settings: service.settings)
+        var draft = try WorkflowParser.parse(request.body, now: clock(), key: key, settings: service.settings.lastSeen)
         if isInSaga { for position in draft.steps.indices { draft.steps[position].spec.saga = .outerWorkflow } }
         TraceParent(of: request.headers)?.addToMetadata(of: &draft)
         caller?.applyIdentity(to: &draft)
         try await declareTypes(of: request)
-        switch await service.submit(draft) {
+        switch await service.submission.submit(draft) {
         case .accepted(let accepted):
             guard let document = AcceptedWorkflowDocument(accepted, of: draft) else {
                 throw Problem(
@@ -141,7 +141,7 @@ extension API {
     private func replayedWorkflowResponse(_ id: TaskID) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
         do {
-            let workflow = try await service.workflow(id)
+            let workflow = try await service.workflows.workflow(id)
             return jsonResponse(
                 WorkflowDocument(workflow), headers: headers, reserving: 512 + 512 * workflow.tasks.count)
         } catch .archived(let document) {
@@ -167,9 +167,10 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         let gone = Problem(.alreadyFinished, "cannot add tasks to workflow \(id), because it has finished", id: id)
-        var parser = try WorkflowParser(request.body, now: clock(), settings: service.settings, isExtension: true)
+        var parser = try WorkflowParser(
+            request.body, now: clock(), settings: service.settings.lastSeen, isExtension: true)
         let known = try await mapLookupErrors(forWorkflow: id, gone: gone) {
-            try await service.stepIDs(parser.refs, of: id)
+            try await service.workflows.stepIDs(parser.refs, of: id)
         }
         var draft = try parser.validatedDraft(request.body, known: known)
         draft.isLastPart = parser.isLast
@@ -186,7 +187,7 @@ extension API {
         // The request is sent even without new steps, because its response confirms that the existing steps are
         // committed.
         switch try await mapLookupErrors(
-            forWorkflow: id, gone: gone, { try await service.extendWorkflow(id, with: draft) })
+            forWorkflow: id, gone: gone, { try await service.workflows.extendWorkflow(id, with: draft) })
         {
         case .accepted(let ids): for (step, task) in zip(draft.steps, ids) { all[step.ref] = task }
         case .rejected(.unknownParents, _):
@@ -202,7 +203,7 @@ extension API {
         if parser.isLast, let gate = known[TaskSpec.gateRef] {
             let outcome = try await mapLookupErrors(forWorkflow: id, gone: gone) {
                 do {
-                    return try await service.completeExternally(gate, with: .value(Array("null".utf8)))
+                    return try await service.tasks.completeExternally(gate, with: .value(Array("null".utf8)))
                 } catch TaskLookupError.expired {
                     return .finished(.completed, isRecorded: false)
                 }
@@ -214,7 +215,7 @@ extension API {
     }
 
     private func requireStep(_ step: TaskID, of workflow: TaskID) async throws(Problem) {
-        switch await service.task(step, wait: nil) {
+        switch await service.tasks.task(step, wait: nil) {
         case .found(let task) where task.spec.workflow?.workflow == workflow && task.spec.workflow?.isStep == true:
             break
         case .unavailable(let reason): throw .unavailable(reason)
@@ -239,7 +240,7 @@ extension API {
             id: id)
         return try await mapLookupErrors(forWorkflow: id, gone: gone) {
             do {
-                let workflow = try await service.workflow(id)
+                let workflow = try await service.workflows.workflow(id)
                 return jsonResponse(WorkflowDocument(workflow), reserving: 512 + 512 * workflow.tasks.count)
             } catch TaskLookupError.archived(let document) {
                 return try archivedDocumentResponse(document, id, [:])
@@ -256,8 +257,8 @@ extension API {
             id: id)
         let graph = try await mapLookupErrors(forWorkflow: id, gone: gone) {
             do {
-                let workflow = try await service.workflow(id)
-                let blocker = await service.workflowProgress(of: [workflow.root])[id]?.blockers.first
+                let workflow = try await service.workflows.workflow(id)
+                let blocker = await service.workflows.workflowProgress(of: [workflow.root])[id]?.blockers.first
                 return WorkflowGraphDocument(WorkflowDocument(workflow), blocker: blocker)
             } catch TaskLookupError.archived(let document) {
                 // Dropped: the client gets an error, and `GET /api/workflows/{id}` shows the stored record.
@@ -277,11 +278,11 @@ extension API {
         let ended = Problem(.alreadyFinished, "workflow \(id) has already finished and cannot be cancelled", id: id)
         try await mapLookupErrors(forWorkflow: id, gone: ended) {
             // This lookup fails for a task that is not a workflow, which this route must not cancel.
-            _ = try await service.workflow(id)
-            if case .finished = try await service.cancel(id) { throw ended }
+            _ = try await service.workflows.workflow(id)
+            if case .finished = try await service.tasks.cancel(id) { throw ended }
         }
         // Dropped: the client needs to know that cancellation was requested, not why the lookup failed.
-        guard let workflow = try? await service.workflow(id) else {
+        guard let workflow = try? await service.workflows.workflow(id) else {
             throw Problem.unavailable(
                 "cancellation of workflow \(id) was requested, but its current state is unavailable")
         }

@@ -31,17 +31,6 @@ final class MissingLinks: Sendable {
     func gap(to name: NodeName) -> Gap? { gaps.withLock { $0[name] } }
 }
 
-extension NodeService {
-    /// Returns the owner's warning about its missing link to a task's executor, or nil if the owner reports no such
-    /// problem.
-    func missingLinkWarning(from owner: NodeName, to executor: NodeName?) async -> String? {
-        guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
-        let response = await node.rpc.call(.status, (), at: owner, within: Limits.statusTimeout)
-        let status = node.valueOrLog(response, at: .request, Self.incompleteExplanation)
-        return status?.warnings.first { $0.hasPrefix(MissingLinks.warningPrefix(from: owner, to: executor)) }
-    }
-}
-
 extension OwnedQueue {
     /// Members that gossip reports as alive, but that have had no link for longer than connecting should take.
     var missingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {

@@ -19,7 +19,7 @@ struct ViewWaiter {
 }
 
 /// Changes the cluster settings. The node that receives a change sends it to the voters as evidence, and repeats it
-/// until it installs a view that records the change. `NodeService.changeSettings` then waits for the other nodes to
+/// until it installs a view that records the change. `NodeSettingsService.changeSettings` then waits for the other nodes to
 /// install that view.
 extension ViewDriver {
     /// Proposes a settings change. `completion` is called once, on the event loop.

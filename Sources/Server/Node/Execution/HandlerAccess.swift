@@ -34,7 +34,7 @@ struct HandlerAccess: ClusterAccess {
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(HandlerError) -> ParentPage {
         do {
-            return try await NodeService(node).parents(of: task, after: cursor)
+            return try await NodeWorkflowService(node: node).parents(of: task, after: cursor)
         } catch {
             throw HandlerError(
                 error, "parent_result_unavailable",

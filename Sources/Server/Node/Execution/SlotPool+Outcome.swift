@@ -25,7 +25,7 @@ extension SlotPool {
                         isRetryable: false))
             }
             guard result.count > node.configuration.inlineResultBytes else { return .completed(.inline(result)) }
-            if let detached = await NodeService(node).storeLargeResult(result, of: attempt) {
+            if let detached = await LargeResultClient(node: node).storeLargeResult(result, of: attempt) {
                 return .completed(.detached(detached))
             }
             return .failed(
@@ -36,10 +36,10 @@ extension SlotPool {
                     isRetryable: true))
         } catch let suspended as AttemptSuspended {
             // The attempt keeps its slot until the cluster responds or the attempt times out.
-            let service = NodeService(node)
+            let resolver = DependencyResolver(node: node)
             while !Task.isCancelled {
-                if let outcome = await service.attemptOutcome(for: suspended.suspension) { return outcome }
-                await service.sleep(Limits.changeInterval)
+                if let outcome = await resolver.attemptOutcome(for: suspended.suspension) { return outcome }
+                await node.scheduler.sleep(for: Limits.changeInterval)
             }
             return .stopped
         } catch let error as HandlerError {

@@ -22,7 +22,7 @@ extension SlotPool {
                         isRetryable: false)
                 }
                 let update = AttemptUpdate(attempt: attempt, checkpoint: checkpoint)
-                switch await NodeService(node).reportProgress(update, for: node.identity) {
+                switch await NodeWorkerService(node: node).reportProgress(update, for: node.identity) {
                 case .recorded: return
                 case .stop: throw CancellationError()
                 case nil:

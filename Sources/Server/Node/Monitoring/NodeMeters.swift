@@ -70,24 +70,6 @@ final class NodeMeters: Sendable {
 
 // MARK: - Counting
 
-extension NodeService {
-    func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        let outcomes = await validateAndSubmit(specs)
-        for case .rejected(let rejection) in outcomes { node.meters.countRejection(rejection) }
-        return outcomes
-    }
-
-    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
-        let submission = await validateAndSubmit(workflow)
-        switch submission {
-        case .rejected(let rejection, _): node.meters.countRejection(rejection, count: workflow.steps.count)
-        case .unknownTaskTypes: node.meters.countRejection(.invalid, count: workflow.steps.count)
-        case .accepted, .repeated: break
-        }
-        return submission
-    }
-}
-
 extension OwnedQueue {
     /// Takes the owner's new journal records, and counts them for the metrics and the history.
     func takeUnwrittenRecords() -> [JournalRecord] {

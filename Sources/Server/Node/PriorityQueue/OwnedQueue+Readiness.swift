@@ -17,7 +17,7 @@ extension OwnedQueue {
     /// its fencing delay and serves nothing newer.
     var isAuthoritative: Bool { isConfirmed && hasPermit }
 
-    /// See `ClusterService.currentSettings`.
+    /// See `SettingsService.currentSettings`.
     var currentSettings: ClusterSettings? { isAuthoritative ? view?.settings : nil }
 
     /// Why this node does not accept submissions, or nil if it does.

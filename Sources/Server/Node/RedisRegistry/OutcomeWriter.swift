@@ -95,10 +95,10 @@ final class OutcomeWriter: @unchecked Sendable {
 
     /// Loads a detached result, because the registry stores the complete document.
     private func fetchResult(_ record: TaskRecord) {
-        let service = NodeService(node)
+        let client = LargeResultClient(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             guard let (id, detached) = record.detachedResult else { return }
-            let loaded = await service.loadLargeResult(id, detached)
+            let loaded = await client.loadLargeResult(id, detached)
             node.scheduler.execute { self.handleFetchedResult(record, loaded) }
         }
     }

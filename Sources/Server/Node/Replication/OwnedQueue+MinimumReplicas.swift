@@ -13,7 +13,7 @@ extension OwnedQueue {
             || ledger.map { owner.holders(of: $0).count >= node.configuration.minCopies } ?? true
     }
 
-    /// See `ClusterService.replicaShortage`.
+    /// See `HealthService.replicaShortage`.
     var replicaShortage: String? {
         guard hasMinimumReplicas(owner.home) else {
             return

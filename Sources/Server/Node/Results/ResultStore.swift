@@ -15,7 +15,7 @@ import DequeModule
 ///
 /// The same maintenance run repairs the results of this node's own tasks. If a holder has left, is draining or has
 /// restarted with an empty disk, the result is copied to another node and the ledger is updated
-/// (`NodeService.repairResult`). Replicas are also verified against their checksums periodically (`ScrubPlan`), and a
+/// (`LargeResultClient.repairResult`). Replicas are also verified against their checksums periodically (`ScrubPlan`), and a
 /// corrupt or missing replica is replaced in the same way.
 ///
 /// `@unchecked`: accessed only on the event loop.
@@ -273,10 +273,10 @@ final class ResultStore: @unchecked Sendable {
         guard !isQueryingOwners, !due.isEmpty else { return }
         isQueryingOwners = true
         for id in due { stored[id]?.nextCheck = node.now + Limits.resultCheckInterval }
-        let service = NodeService(node)
+        let client = LargeResultClient(node: node)
         let queriedAt = node.now
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
-            let needs = await service.resultNeeds(of: Array(due))
+            let needs = await client.resultNeeds(of: Array(due))
             node.scheduler.execute { self.removeUnneeded(needs, queriedAt: queriedAt) }
         }
     }
@@ -332,9 +332,9 @@ final class ResultStore: @unchecked Sendable {
         let first = underReplicated.firstIndex { item in lastRepaired.map { $0 < item.id } ?? true } ?? 0
         let batch = Array((underReplicated[first...] + underReplicated[..<first]).prefix(Limits.repairedResults))
         lastRepaired = batch.last?.id
-        let service = NodeService(node)
+        let client = LargeResultClient(node: node)
         repairBatch(batch) { id, result in
-            await service.repairResult(id, result, among: members, copies: copies)
+            await client.repairResult(id, result, among: members, copies: copies)
         }
     }
 
@@ -389,11 +389,11 @@ final class ResultStore: @unchecked Sendable {
             bytes += Int(known.result.byteCount)
         }
         guard !batch.isEmpty else { return }
-        let service = NodeService(node)
+        let client = LargeResultClient(node: node)
         repairBatch(batch) { id, result in
-            let without = await service.verifyResultReplicas(id, result, among: members)
+            let without = await client.verifyResultReplicas(id, result, among: members)
             guard !without.isEmpty else { return nil }
-            return await service.repairResult(id, result, among: members, copies: copies, without: without)
+            return await client.repairResult(id, result, among: members, copies: copies, without: without)
         }
     }
 

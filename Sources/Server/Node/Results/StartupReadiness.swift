@@ -46,32 +46,10 @@ extension OwnedQueue {
 }
 
 extension NodeContext {
-    fileprivate var isStartupWaitOver: Bool { startupReadiness.isOver(after: now - startedAt) }
-}
-
-extension NodeService {
-    func rollingRestartBlocker() async -> String? {
-        guard !node.isStartupWaitOver else { return nil }
-        let names = node.links.peers.keys.filter { node.links.isLinked($0) }.sorted() + [node.name]
-        let responses = await concurrentMap(names) { [self] name -> RepairStatus? in
-            switch await node.rpc.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
-            case .success(let repairStatus): return repairStatus
-            // Dropped: older releases do not support this request, and an unresponsive node is not worth waiting for.
-            case .failure: return nil
-            }
-        }.compactMap(\.self)
-        let underReplicated = responses.reduce(UInt64(0)) { $0 &+ $1.underReplicated }
-        guard underReplicated > 0, responses.contains(where: \.isReady) else {
-            node.startupReadiness.endWait()
-            return nil
-        }
-        return
-            "the cluster is re-replicating \(MessageText.count(underReplicated, "large result")); \(node.name) accepts tasks, and reports ready "
-            + "when replication finishes or \(Limits.startupRepairWait.components.seconds / 60) minutes after its start, whichever comes first"
-    }
+    var isStartupWaitOver: Bool { startupReadiness.isOver(after: now - startedAt) }
 }
 
 extension Limits {
     /// How long after its start a node may wait for large results to be re-replicated.
-    fileprivate static let startupRepairWait = Duration.seconds(300)
+    static let startupRepairWait = Duration.seconds(300)
 }

@@ -16,30 +16,6 @@ extension Call {
     }
 }
 
-extension NodeService {
-    func clusterKeyReport() async -> ClusterKeyReport? {
-        guard let view = node.view else { return nil }
-        let responses = await callAllNodes(.keys, (), within: Limits.statusTimeout).responses
-        let members = view.members.map(\.id.name).sorted().map { name in
-            ClusterKeyReport.Member(
-                name: name, keys: responses[name]?.map { KeyID(rawValue: UInt32(truncatingIfNeeded: $0)).description })
-        }
-        var report = ClusterKeyReport(isRequired: view.settings.requiresClusterKey, members: members)
-        // A node that is down has left the view, but needs a valid key to come back.
-        let gone = await components.membership.members.filter {
-            view.member($0.id.name) == nil && !node.isDismissed($0.id)
-        }
-        report.absent = Set(gone.map(\.id.name)).sorted()
-        (report.mismatches, report.openAPINotice) = await node.loop.run { [node] in
-            (
-                node.authenticator.policy.mismatches(at: node.now).map { node.keyMismatchWarning(for: $0) },
-                node.unauthenticatedAPINotice
-            )
-        }
-        return report
-    }
-}
-
 extension NodeContext {
     /// Whether other machines can connect as peers without a cluster key. Must be read on the event loop.
     var acceptsUnauthenticatedPeers: Bool {

@@ -241,9 +241,9 @@ actor SlotPool {
             id: assignment.id, spec: assignment.spec, token: assignment.token,
             deadline: Timestamp(milliseconds: node.timestamp.milliseconds + Int64(assignment.spec.timeout)),
             workDirectory: node.configuration.workDirectory, node: node.name, parents: parents(of: assignment),
-            workflow: NodeService(node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
+            workflow: ChildTaskSubmitter(node: node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
             reporter: makeReporter(for: attempt),
-            fetchResult: { [node] id in await NodeService(node).result(of: id) })
+            fetchResult: { [node] id in await NodeTaskService(node: node).result(of: id) })
         prepared.awaited = assignment.awaited
         prepared.cluster = HandlerAccess(node: node)
         let input = prepared

@@ -8,36 +8,6 @@ import Synchronization
 // Task types that a client has declared in its code. The cluster accepts tasks of these types before any worker has
 // served them.
 
-extension NodeService {
-    func declareTaskTypes(_ types: [String]) async -> Bool {
-        let unknown = Set(types).subtracting(taskTypes).sorted()
-        return unknown.isEmpty ? true : await components.workerRequests.declareTypes(unknown)
-    }
-
-    /// Returns the task types that can be submitted, querying the other nodes if any of `wanted` is unknown here.
-    ///
-    /// A type that one node has confirmed must be valid on all nodes. Before a type is rejected, the peers are
-    /// therefore checked, because they may have learned of it only a moment ago.
-    func submittableTypes(including wanted: Set<String>) async -> [String] {
-        let known = taskTypes + TaskSpec.submittableTypes.filter(wanted.contains)
-        guard !wanted.isSubset(of: known), node.typeSearch.tryAcquire(at: node.now) else { return known }
-        let others = await node.rpc.callPeers(.status, (), within: Limits.statusTimeout).responses.values
-        let discovered = others.reduce(into: Set<String>()) { discovered, status in
-            discovered.formUnion(status.taskTypes)
-            discovered.formUnion(status.newTypes)
-        }.intersection(wanted).filter { !$0.hasPrefix(TaskSpec.reservedTypePrefix) }
-        return Set(known).union(taskTypes).union(discovered).sorted()
-    }
-
-    /// Returns an explanation for tasks of a declared type that no worker has served yet. Returns nil for any other
-    /// type.
-    func unservedDeclarationMessage(for type: String) async -> String? {
-        guard let since = await components.workerRequests.types.declaredAt(type) else { return nil }
-        return
-            "No worker has served type \"\(type)\" since it was declared \(MessageText.duration(node.timestamp - since)) ago. Start a worker for it."
-    }
-}
-
 extension OwnedQueue {
     /// A warning for each declared type that has ready tasks and whose first worker is overdue.
     var unservedTypeWarnings: [String] {

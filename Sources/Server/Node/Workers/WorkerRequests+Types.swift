@@ -89,7 +89,7 @@ extension WorkerRequests {
         let idle = types.idleTypes(for: node.configuration.typeRetention, at: node.timestamp)
         guard !idle.isEmpty, !isCheckingTypeUsage else { return }
         isCheckingTypeUsage = true
-        let service = NodeService(node)
+        let service = NodeTaskTypeService(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
             var unused: [String] = []
             for type in idle {
@@ -114,23 +114,5 @@ extension WorkerRequests {
         TableStats(
             "task_types", entries: types.served.count, limit: Limits.workerTypes, dropped: types.rejectedCount,
             remedy: "delete unused task types (DELETE /api/task-types/NAME)")
-    }
-}
-
-extension NodeService {
-    /// Returns whether a type has unfinished tasks or an endpoint, or is used by a schedule or a subscription. Also
-    /// returns true if this cannot be determined now.
-    fileprivate func isInUse(_ type: String) async -> Bool {
-        let settings = settings
-        if settings?.type(type).endpoint != nil { return true }
-        let templates = (settings?.schedules.map(\.task) ?? []) + (settings?.subscriptions.map(\.task) ?? [])
-        for template in templates {
-            // Dropped: an undecodable task might have this type, so the type is kept.
-            guard let spec = try? TaskSpec(encoded: template) else { return true }
-            if spec.type == type { return true }
-        }
-        let open = Set(TaskStatus.allCases.filter { !$0.isFinal })
-        let page = await tasks(matching: TaskQuery(statuses: open, taskType: type, limit: 1))
-        return !page.tasks.isEmpty || !page.missing.isEmpty
     }
 }

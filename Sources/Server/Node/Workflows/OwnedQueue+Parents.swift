@@ -9,9 +9,9 @@ extension OwnedQueue {
     func queryParents() {
         let parents = owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
         guard !parents.isEmpty else { return }
-        let service = NodeService(node)
+        let resolver = DependencyResolver(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
-            let found = await service.lookUpParents(parents)
+            let found = await resolver.lookUpParents(parents)
             node.scheduler.execute { self.onLoop { $0.handleParentLookups(found) } }
         }
     }
@@ -21,12 +21,12 @@ extension OwnedQueue {
         guard owner.hasSignalLookups, case let lookups = owner.takeSignalLookups(at: node.now), !lookups.isEmpty else {
             return
         }
-        let service = NodeService(node)
+        let resolver = DependencyResolver(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
-            let tasks = await service.submitSignalTasks(lookups.flatMap(\.signals)).map { outcome -> TaskID? in
+            let tasks = await resolver.submitSignalTasks(lookups.flatMap(\.signals)).map { outcome -> TaskID? in
                 if case .accepted(let task) = outcome { task.id } else { nil }
             }
-            if tasks.contains(nil) { await service.sleep(Limits.parentNotFoundRetryInterval) }
+            if tasks.contains(nil) { await node.scheduler.sleep(for: Limits.parentNotFoundRetryInterval) }
             node.scheduler.execute {
                 self.onLoop {
                     $0.owner.finishSignalLookups(lookups, tasks: tasks)

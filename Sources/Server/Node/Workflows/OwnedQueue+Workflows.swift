@@ -17,7 +17,7 @@ extension OwnedQueue {
     /// an owner of Apus 1.2, and a workflow that a client has retried directly.
     func cancelWorkflow(of task: TaskRecord) {
         guard let inner = task.awaited.last, inner.isOpen else { return }
-        let service = NodeService(node)
+        let service = NodeTaskService(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
             let deadline = node.now + Limits.requestTimeout
             while node.now < deadline {
@@ -27,7 +27,7 @@ extension OwnedQueue {
                 } catch {
                     switch error {
                     case .unknown, .expired, .archived: return
-                    case .unavailable, .unconfirmed: await service.sleep(Limits.parentNotFoundRetryInterval)
+                    case .unavailable, .unconfirmed: await node.scheduler.sleep(for: Limits.parentNotFoundRetryInterval)
                     }
                 }
             }

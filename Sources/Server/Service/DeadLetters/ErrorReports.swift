@@ -67,6 +67,6 @@ public struct ClusterTaskTotals: Sendable, Hashable {
     }
 }
 
-extension ClusterService {
+extension DeadLetterService {
     public func trackRetry(of ids: [TaskID]) async -> RetryID? { nil }
 }

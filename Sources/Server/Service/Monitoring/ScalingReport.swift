@@ -87,7 +87,7 @@ extension ScalingReport.Queue {
     }
 }
 
-extension ClusterService {
+extension MonitoringService {
     public func scalingReport(at now: Timestamp) async -> ScalingReport {
         async let queues = queueSummaries()
         async let workerList = workerList()

@@ -77,7 +77,7 @@ extension ClusterService {
     /// - Returns: nil if the task that the submission returned no longer exists.
     private func storeValue(_ value: [UInt8], in spec: TaskSpec) async -> StoreValueOutcome? {
         let id: TaskID
-        switch await submit([spec]).first {
+        switch await submission.submit([spec]).first {
         case .accepted(let task): id = task.id
         case .rejected(.unconfirmed), .rejected(.keyPending), nil:
             return .rejected(
@@ -87,11 +87,11 @@ extension ClusterService {
         case .rejected(let rejection): return .rejected(rejection)
         }
         do throws(TaskLookupError) {
-            switch try await completeExternally(id, with: .value(value)) {
+            switch try await tasks.completeExternally(id, with: .value(value)) {
             case .finished(.completed, let isRecorded): return .stored(id, isRecorded: isRecorded)
             case .storageFull:
                 // Dropped: the task of a rejected file expires by itself; cancelling it only frees the disk space sooner.
-                if !spec.isSignal { _ = try? await cancel(id) }
+                if !spec.isSignal { _ = try? await tasks.cancel(id) }
                 return .storageFull
             case .finished, .completedByHandler, .dependenciesUnfinished: return .rejected(.late)
             }
@@ -115,7 +115,7 @@ extension ClusterService {
     {
         let result: [UInt8]?
         do throws(TaskLookupError) {
-            let task = try await task(id, wait: nil, hasCapacity: hasCapacity).get()
+            let task = try await tasks.task(id, wait: nil, hasCapacity: hasCapacity).get()
             guard task.status == .completed else { throw .unknown }
             // A completed task has no result only if every disk that stored the result was lost.
             guard task.result != nil else { throw .expired }

@@ -54,7 +54,7 @@ extension ClusterService {
     public func publish(
         _ message: TopicMessage, reading read: @Sendable (Subscription, ClusterSettings) -> TaskSpec?
     ) async -> PublishOutcome {
-        guard let settings = await currentSettings() else { return .unavailable }
+        guard let settings = await settings.currentSettings() else { return .unavailable }
         let subscriptions = settings.subscribers(of: message.topic)
         guard !subscriptions.isEmpty || message.idempotency != nil else { return .noSubscribers }
         var steps: [WorkflowDraft.Step] = []
@@ -71,7 +71,7 @@ extension ClusterService {
             name: message.topic, plan: WorkflowPlan(stopsOnFailure: false), steps: steps,
             idempotency: message.idempotency)
         guard draft.cost <= Limits.workflowBytes else { return .tooLarge(tasks: steps.count, bytes: draft.cost) }
-        switch await submit(draft) {
+        switch await submission.submit(draft) {
         case .accepted(let tasks): return .accepted(tasks, of: draft)
         case .repeated(let id): return .repeated(id)
         case .rejected(let rejection, _): return .rejected(rejection)

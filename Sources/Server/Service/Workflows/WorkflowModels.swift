@@ -163,7 +163,7 @@ public enum WorkflowExtensionOutcome: Sendable, Hashable {
     case tooLarge
 }
 
-extension ClusterService {
+extension WorkflowService {
     /// Returns task IDs by ref for all ungrouped steps of a workflow, and for those grouped steps that `refs` names.
     public func stepIDs(_ refs: [String], of id: TaskID) async throws(TaskLookupError) -> [String: TaskID] {
         let workflow = try await workflow(id)

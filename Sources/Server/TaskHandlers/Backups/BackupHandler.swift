@@ -70,7 +70,7 @@ public final class BackupHandler: TaskHandler {
         while true {
             try Task.checkCancellation()
             do throws(BackupFailure) {
-                return try await service.exportBackup(after: cursor, onlySettings: false)
+                return try await service.backups.exportBackup(after: cursor, onlySettings: false)
             } catch {
                 switch error {
                 case .unavailable(let reason): if ContinuousClock.now > deadline { throw Self.backupError(reason) }

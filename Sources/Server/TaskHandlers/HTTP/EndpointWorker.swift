@@ -55,7 +55,7 @@ public actor EndpointWorker {
     /// responses. A node without webhook secrets leases no tasks, and leaves them to other nodes.
     public func run() async {
         while !Task.isCancelled {
-            let types = (service.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
+            let types = (service.settings.lastSeen?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
             guard let secrets, !types.isEmpty || !held.isEmpty else {
                 logBlocker(
                     types.isEmpty
@@ -89,7 +89,7 @@ public actor EndpointWorker {
     @discardableResult private func acquireLeases(_ request: LeaseRequest, _ secrets: WebhookSecrets) async -> Bool {
         var request = request
         request.isForEndpoints = true
-        switch await service.leaseTasks(request) {
+        switch await service.workers.leaseTasks(request) {
         case .tasks(let tasks, let stopped):
             logBlocker(nil)
             for stopped in stopped { held.removeValue(forKey: stopped.lease)??.cancel() }
@@ -117,7 +117,7 @@ public actor EndpointWorker {
         }
         let unfinished = held.filter { $0.value != nil }
         for (_, post) in unfinished { post?.cancel() }
-        _ = await service.reportOutcomes(unfinished.keys.map { ($0, .released) })
+        _ = await service.workers.reportOutcomes(unfinished.keys.map { ($0, .released) })
     }
 
     private func runTask(_ task: LeasedTask, _ secrets: WebhookSecrets) async {
@@ -139,7 +139,7 @@ public actor EndpointWorker {
             outcome = .released
         }
         while held[task.lease] != nil {
-            if case .settled? = await service.reportOutcomes([(task.lease, outcome)]).first { break }
+            if case .settled? = await service.workers.reportOutcomes([(task.lease, outcome)]).first { break }
             guard await Task.pause(for: HandlerLimits.endpointInterval) else { break }
         }
         held[task.lease] = nil
@@ -150,7 +150,8 @@ public actor EndpointWorker {
     private func callEndpoint(_ task: LeasedTask, _ secrets: WebhookSecrets) async throws -> [UInt8]? {
         let (id, token) = ("\(task.lease.attempt.id)", task.lease.attempt.token)
         // Dropped: the type has no valid endpoint any more, so the lease is released.
-        guard let text = service.settings?.type(task.spec.type).endpoint, let address = try? WebAddress(text) else {
+        guard let text = service.settings.lastSeen?.type(task.spec.type).endpoint, let address = try? WebAddress(text)
+        else {
             throw CancellationError()
         }
         let seconds = RetryAfter.now.milliseconds / 1000

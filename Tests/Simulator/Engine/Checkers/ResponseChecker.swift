@@ -470,7 +470,10 @@ extension ResponseChecker {
     /// lost, because the settings may have been lost too.
     private func checkRevocation(of digest: [UInt8]) -> Violation? {
         let acceptingNode = world.nodes.firstIndex { node in
-            node.inspect { $0.service.hasLatestSettings && $0.service.tokenRules?.token(withDigest: digest) != nil }
+            node.inspect {
+                $0.service.security.hasLatestSettings
+                    && $0.service.security.tokenRules?.token(withDigest: digest) != nil
+            }
                 == true
         }
         guard let acceptingNode, groundTruth.exemptUntil == nil else { return nil }

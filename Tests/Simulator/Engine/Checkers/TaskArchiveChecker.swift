@@ -15,11 +15,13 @@ struct TaskArchiveChecker: Sendable {
     /// Fetches the history and up to three pages of the archive, as a client would.
     init(querying service: any ClusterService, around time: Timestamp) async {
         let span = Duration.seconds(3600 * 900)
-        sums = await service.metricsHistory(matching: HistoryQuery(from: time - span, until: time + span, step: .hour))
-            .sums
+        sums = await service.history.metricsHistory(
+            matching: HistoryQuery(from: time - span, until: time + span, step: .hour)
+        )
+        .sums
         var query = ArchiveQuery(limit: 300)
         for _ in 0..<3 {
-            let page = await service.archivedTasks(matching: query).page
+            let page = await service.history.archivedTasks(matching: query).page
             lines += page.tasks
             guard let next = page.next else { break }
             query.before = next

@@ -109,12 +109,15 @@ package final class APICluster: @unchecked Sendable {
     package func lease(for duration: Duration = .seconds(600), at index: Int? = nil) throws -> [LeasedTask] {
         guard let worker = NodeName("worker") else { preconditionFailure("it is a valid name") }
         let request = LeaseRequest(worker: worker, taskTypes: [Self.workType], limit: 100, leaseDuration: duration)
-        guard case .tasks(let tasks, _) = try call(at: index, { await $0.leaseTasks(request) }) else { return [] }
+        guard case .tasks(let tasks, _) = try call(at: index, { await $0.workers.leaseTasks(request) }) else {
+            return []
+        }
         return tasks
     }
 
     package func finish(_ lease: WorkerLease, _ outcome: LeaseOutcome) throws {
-        guard case .settled(true, _, _)? = try call({ await $0.reportOutcomes([(lease, outcome)]).first }) else {
+        guard case .settled(true, _, _)? = try call({ await $0.workers.reportOutcomes([(lease, outcome)]).first })
+        else {
             throw Failure("the outcome of \(lease.attempt.id) was not recorded")
         }
     }
@@ -132,7 +135,7 @@ package final class APICluster: @unchecked Sendable {
         var (lines, cursor): ([UInt8], String?) = ([], nil)
         repeat {
             let page = try call { [cursor] service in
-                await Self.captureResult { try await service.exportBackup(after: cursor, onlySettings: false) }
+                await Self.captureResult { try await service.backups.exportBackup(after: cursor, onlySettings: false) }
             }.get()
             (lines, cursor) = (lines + page.lines, page.next)
         } while cursor != nil
@@ -153,7 +156,7 @@ package final class APICluster: @unchecked Sendable {
         }
         try start()
         _ = try call { [lines] service in
-            await Self.captureResult { try await service.restoreBackup(lines, RestoreOptions()) }
+            await Self.captureResult { try await service.backups.restoreBackup(lines, RestoreOptions()) }
         }
         .get()
     }

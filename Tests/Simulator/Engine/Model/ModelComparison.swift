@@ -42,7 +42,7 @@ final class ModelComparison {
         for isOfWorkflows in [false, true] {
             var query = TaskQuery(limit: Limits.pageTasks)
             query.listsWorkflows = isOfWorkflows
-            for task in try cluster.call({ [query] in await $0.tasks(matching: query) }).tasks {
+            for task in try cluster.call({ [query] in await $0.tasks.tasks(matching: query) }).tasks {
                 guard let name = Self.name(of: task.spec) else { continue }
                 guard actual[name] == nil else {
                     if !task.status.isFinal { return "\(name) exists twice" }

@@ -371,7 +371,7 @@ package final class SimulationRun: @unchecked Sendable {
         recoveries += 1
         groundTruth.recordRollback(to: view)
         node.call {
-            "\(await $0.forceRecovery(abandoningLedgers: false))"
+            "\(await $0.admin.forceRecovery(abandoningLedgers: false))"
         } _: { [eventLog, world] outcome in
             eventLog.record(world.now, "apus recover at node \(node.index): \(outcome ?? "no answer")")
         }
@@ -392,7 +392,7 @@ package final class SimulationRun: @unchecked Sendable {
         // running.
         groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.isHeld(by: node.name) }.map(\.id))
         node.call {
-            await $0.forceRecovery(abandoningLedgers: true)
+            await $0.admin.forceRecovery(abandoningLedgers: true)
         } _: { [self] outcome in
             if case .forced? = outcome { giveUpCount += 1 }
             eventLog.record(world.now, "apus recover --give-up at node \(node.index): \(String(describing: outcome))")

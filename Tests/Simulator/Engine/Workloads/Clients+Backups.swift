@@ -16,7 +16,7 @@ extension Clients {
         guard isReachable(node) else { return retryBackupPage(after: cursor, failedAt: node, checker) }
         call("a page of a backup", at: node) { service -> BackupPage? in
             // Dropped: after any error, the client tries the next node.
-            try? await service.exportBackup(after: cursor, onlySettings: false)
+            try? await service.backups.exportBackup(after: cursor, onlySettings: false)
         } _: { [self] response in
             guard let page = response ?? nil else { return retryBackupPage(after: cursor, failedAt: node, checker) }
             checker.recordPage(page)
@@ -36,7 +36,7 @@ extension Clients {
             var options = RestoreOptions()
             options.keepsSettings = true
             // Dropped: an interrupted restore must be harmless too.
-            return (try? await service.restoreBackup(lines, options)) != nil
+            return (try? await service.backups.restoreBackup(lines, options)) != nil
         } _: { _ in
         }
     }

@@ -45,7 +45,7 @@ extension Clients {
         submissions.recordChangeRequest(change, for: id, at: world.now)
         let requestedAt = world.now
         call("a wish for \(id)", at: node) {
-            await $0.result { try await $0.applyChange(change, to: id) }
+            await $0.result { try await $0.tasks.applyChange(change, to: id) }
         } _: { [self] response in
             guard let response else { return }
             if case .success(.applied) = response { counters.taskChangesDone += 1 }
@@ -66,7 +66,7 @@ extension Clients {
         submissions.recordBulkChangeRequest(bulkChange, at: world.now)
         let requestedAt = world.now
         call("a sweep", at: node) {
-            await $0.changeDeadLetters(bulkChange)
+            await $0.deadLetters.changeDeadLetters(bulkChange)
         } _: { [self] response in
             guard let response else { return }
             if response.changed > 0 { counters.taskChangesDone += 1 }
@@ -90,7 +90,7 @@ extension Clients {
         submissions.recordCancelRequest(allOf: customer, at: world.now)
         let requestedAt = world.now
         call("a recall", at: node) {
-            await $0.cancelAll(query, isDryRun: false)
+            await $0.tasks.cancelAll(query, isDryRun: false)
         } _: { [self] response in
             guard let response else { return }
             if response.cancelled + response.requested > 0 { counters.taskChangesDone += 1 }
@@ -115,7 +115,7 @@ extension Clients {
         query.limit = Limits.pageTasks
         let requestedAt = world.now
         call("a list", at: operation.node) { [query] in
-            await $0.tasks(matching: query)
+            await $0.tasks.tasks(matching: query)
         } _: { [self] response in
             guard let response else { return }
             if response.missing.isEmpty { counters.completeLists += 1 }
@@ -126,7 +126,7 @@ extension Clients {
     private func requestDiagnosis(of id: TaskID, at node: Int) {
         let requestedAt = world.now
         call("the story of \(id)", at: node) {
-            await $0.result { try await $0.diagnosis(of: id) }
+            await $0.result { try await $0.tasks.diagnosis(of: id) }
         } _: { [self] response in
             if let response { report(.diagnosis(id, response, by: node, requestedAt: requestedAt)) }
         }
@@ -147,7 +147,7 @@ extension Clients {
         let requestedAt = world.now
         counters.earlierStateQueries += 1
         call("the past of \(id)", at: operation.node) {
-            await $0.result { try await $0.task(id, at: VirtualClock.trueTimestamp(at)) }
+            await $0.result { try await $0.tasks.task(id, at: VirtualClock.trueTimestamp(at)) }
         } _: { [self] response in
             if let response {
                 report(.earlierState(id, at: at, response, by: operation.node, requestedAt: requestedAt))

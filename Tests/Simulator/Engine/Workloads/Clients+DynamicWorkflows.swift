@@ -43,7 +43,7 @@ extension Clients {
         }
         guard isReachable(node) else { return retry() }
         call("an extension of the workflow \(id)", at: node) {
-            await $0.result { try await $0.extendWorkflow(id, with: more) }
+            await $0.result { try await $0.workflows.extendWorkflow(id, with: more) }
         } _: { [self] outcome in
             switch outcome {
             case .success(.accepted(let ids)):

@@ -40,7 +40,7 @@ extension Clients {
         submissions.recordSent(serial, task, at: world.now)
         counters.submissions += 1
         call("a submission under a key", at: node) {
-            await $0.submit([task.spec])
+            await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
             if let id = outcomes?.first?.boundTask, !hasSameKey(id, as: task) {
                 return report(.wrongTaskForKey(id, by: node))
@@ -89,7 +89,7 @@ extension Clients {
         guard let other = PlannedTask.serial(of: task.spec) else { return }
         submissions.recordSent(other, task, at: world.now)
         call("a misuse of a key", at: node) {
-            await $0.submit([task.spec])
+            await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
             guard case .accepted(let accepted)? = outcomes?.first else { return }
             submissions.recordResponse(other, .accepted(accepted.id), at: world.now)

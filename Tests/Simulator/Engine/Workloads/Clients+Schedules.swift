@@ -16,7 +16,7 @@ extension Clients {
         submissions.schedules.recordRequest(name)
         counters.schedules += 1
         call("a schedule", at: operation.node) {
-            await $0.setSchedule(draft)
+            await $0.schedules.setSchedule(draft)
         } _: { [self] outcome in
             switch outcome {
             case .created(let report), .changed(let report):
@@ -35,7 +35,7 @@ extension Clients {
         world.after(.milliseconds(Int64(draw.logUniform(100...20_000)))) { [self] in
             guard isReachable(node) else { return }
             call("a look at the schedules", at: node) {
-                await $0.schedules(named: name).count
+                await $0.schedules.schedules(named: name).count
             } _: { _ in
             }
         }
@@ -57,7 +57,7 @@ extension Clients {
         }
         guard isReachable(node) else { return retry() }
         call("the end of a schedule", at: node) {
-            await $0.changeSettings(.deleteSchedule(name))
+            await $0.settings.changeSettings(.deleteSchedule(name))
         } _: { [self] outcome in
             switch outcome {
             case .applied: eventLog.record(world.now, "node \(node) deletes \(name)")

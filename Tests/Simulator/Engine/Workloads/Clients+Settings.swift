@@ -47,11 +47,11 @@ extension Clients {
         guard isReachable(node) else { return }
         counters.settings += 1
         call("a new token", at: node) {
-            await $0.changeSettings(.addToken(token))
+            await $0.settings.changeSettings(.addToken(token))
         } _: { [self] outcome in
             guard case .applied? = outcome, isReachable(next) else { return }
             call("a revocation", at: next) {
-                await $0.changeSettings(.revokeToken(token.name))
+                await $0.settings.changeSettings(.revokeToken(token.name))
             } _: { [self] outcome in
                 guard case .applied? = outcome else { return }
                 counters.settingsDone += 1
@@ -72,7 +72,7 @@ extension Clients {
         guard isReachable(node) else { return }
         counters.settings += 1
         call("a change of settings", at: node) {
-            await $0.changeSettings(.type(type, [field]))
+            await $0.settings.changeSettings(.type(type, [field]))
         } _: { [self] outcome in
             if case .applied? = outcome { counters.settingsDone += 1 }
             world.after(end) { [self] in
@@ -89,7 +89,7 @@ extension Clients {
         }
         guard isReachable(node) else { return retry() }
         call("the end of a setting", at: node) {
-            await $0.changeSettings(.type(type, [field]))
+            await $0.settings.changeSettings(.type(type, [field]))
         } _: { outcome in
             if case .applied? = outcome { return }
             retry()
@@ -113,7 +113,7 @@ extension Clients {
         counters.settings += 1
         let pauseRequest = recordPauseRequest(queue, field)
         call("a change of settings", at: node) {
-            await $0.changeSettings(.queue(queue, [field]))
+            await $0.settings.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)
             if case .applied? = outcome { counters.settingsDone += 1 }
@@ -138,7 +138,7 @@ extension Clients {
         }
         let pauseRequest = recordPauseRequest(queue, field)
         call("the end of a setting", at: node) {
-            await $0.changeSettings(.queue(queue, [field]))
+            await $0.settings.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)
             // Verify the result, because the same view may also have applied an earlier, unconfirmed change.

@@ -29,7 +29,7 @@ extension Clients {
         }
         submissions.topics.recordRequest(name, subscribed, at: world.now)
         call("a subscription", at: operation.node) { [change] in
-            await $0.changeSettings(change)
+            await $0.settings.changeSettings(change)
         } _: { [self, subscribed] outcome in
             submissions.topics.recordResponse(name, outcome, at: world.now)
             guard case .applied? = outcome else { return }
@@ -142,7 +142,7 @@ extension Clients {
             guard isReachable(node) else { return }
             let requestedAt = world.now
             call("a look at the message \(id)", at: node) {
-                await $0.result { try await $0.workflow(id) }
+                await $0.result { try await $0.workflows.workflow(id) }
             } _: { [self] lookup in
                 if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }
             }

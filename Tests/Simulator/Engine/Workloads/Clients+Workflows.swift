@@ -36,7 +36,7 @@ extension Clients {
         }
         submissions.workflows.recordSent(draft, at: world.now)
         call("a workflow", at: node) { [draft] in
-            await $0.submit(draft)
+            await $0.submission.submit(draft)
         } _: { [self, draft] submission in
             let first = submissions.workflows.id(of: name)
             submissions.workflows.recordResponse(draft, submission, at: world.now)
@@ -70,7 +70,7 @@ extension Clients {
                 guard isReachable(node) else { return }
                 let requestedAt = world.now
                 call("a look at the workflow \(id)", at: node) {
-                    await $0.result { try await $0.workflow(id) }
+                    await $0.result { try await $0.workflows.workflow(id) }
                 } _: { [self] lookup in
                     if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }
                 }
@@ -82,7 +82,7 @@ extension Clients {
             guard isReachable(node) else { return }
             submissions.workflows.recordCancelRequest(id)
             call("a cancellation of the workflow \(id)", at: node) {
-                await $0.result { try await $0.cancel(id) }
+                await $0.result { try await $0.tasks.cancel(id) }
             } _: { _ in
             }
         }

@@ -215,7 +215,7 @@ final class Clients: @unchecked Sendable {
         let specs = tasks.map(\.spec)
         let requestedAt = world.now
         call("a submission", at: node) {
-            await $0.submit(specs)
+            await $0.submission.submit(specs)
         } _: { [self] outcomes in
             guard let outcomes else {
                 counters.withoutResponse += tasks.count
@@ -281,7 +281,7 @@ final class Clients: @unchecked Sendable {
         counters.lookups += 1
         let requestedAt = world.now
         call("a lookup of \(id)", at: node, wait: wait) {
-            await $0.task(id, wait: wait)
+            await $0.tasks.task(id, wait: wait)
         } _: { [self] response in
             guard let response else { return }
             if case .unavailable = response { counters.unavailable += 1 }
@@ -307,7 +307,7 @@ final class Clients: @unchecked Sendable {
         submissions.recordCancelRequest(id)
         let requestedAt = world.now
         call("a cancellation of \(id)", at: node) {
-            await $0.result { try await $0.cancel(id) }
+            await $0.result { try await $0.tasks.cancel(id) }
         } _: { [self] response in
             guard let response else { return }
             report(.cancel(id, response, by: node, requestedAt: requestedAt))
@@ -318,7 +318,7 @@ final class Clients: @unchecked Sendable {
     private func requestStatus(_ node: Int) {
         guard isReachable(node) else { return }
         call("a status", at: node) {
-            await $0.clusterReport()
+            await $0.monitoring.clusterReport()
         } _: { [self] cluster in
             if let cluster { report(.status(cluster)) }
             requestLiveStats(node)
@@ -328,17 +328,17 @@ final class Clients: @unchecked Sendable {
     private func requestLiveStats(_ node: Int) {
         guard isReachable(node) else { return }
         call("the past", at: node) {
-            await $0.recentSamples(seconds: Limits.statsSamples)
+            await $0.monitoring.recentSamples(seconds: Limits.statsSamples)
         } _: { [self] history in
             guard let history, isReachable(node) else { return }
             let requestedAt = world.now
             call("a pulse", at: node) {
-                await $0.liveStats()
+                await $0.monitoring.liveStats()
             } _: { [self] liveStats in
                 if let liveStats { report(.liveStats(liveStats, history: history, requestedAt: requestedAt)) }
                 guard isReachable(node) else { return }
                 call("what is wrong", at: node) { service in
-                    (await service.errorGroups(matching: TaskQuery()), await service.alerts())
+                    (await service.deadLetters.errorGroups(matching: TaskQuery()), await service.monitoring.alerts())
                 } _: { _ in
                 }
             }

@@ -23,7 +23,7 @@ extension ScenarioClients {
         }
         sent.sentAt[name] = world.now
         call("the workflow \(name)") { [draft] in
-            await $0.submit(draft)
+            await $0.submission.submit(draft)
         } _: { [self, draft, more, broken] submission in
             guard case .accepted(let tasks)? = submission, let root = tasks.first?.id else { return }
             sent.accepted += tasks.map(\.id)
@@ -119,7 +119,7 @@ extension ScenarioClients {
     /// Adds the second part of a workflow, and then completes the gate step to signal that no more steps follow.
     private func extendWorkflow(_ root: TaskID, _ steps: [WorkflowDraft.Step], gate: TaskID) {
         call("more for \(root)", within: 3000) {
-            await $0.result { try await $0.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
+            await $0.result { try await $0.workflows.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
         } _: { [self] outcome in
             if case .success(.accepted(let ids))? = outcome { sent.accepted += ids }
             completeExternally(gate, within: 1000)
@@ -135,7 +135,7 @@ extension ScenarioClients {
         sent.workflows[root, default: .init()].retriesRequested += 1
         world.after(.milliseconds(300)) { [self] in
             call("the mending of \(root)", within: 8000) {
-                await $0.result { try await $0.applyChange(.retryWithPayloads(payloads), to: root) }
+                await $0.result { try await $0.tasks.applyChange(.retryWithPayloads(payloads), to: root) }
             } _: { [self] outcome in
                 guard case .success(.applied)? = outcome else { return retryWorkflow(root, broken, tries: tries - 1) }
                 sent.workflows[root]?.retriesConfirmed += 1
@@ -147,7 +147,7 @@ extension ScenarioClients {
     func cancel(_ root: TaskID, within delay: Int) {
         sent.workflows[root, default: .init()].isCancelRequested = true
         call("the cancellation of \(root)", within: delay) {
-            await $0.result { try await $0.cancel(root) }.map { _ in true }
+            await $0.result { try await $0.tasks.cancel(root) }.map { _ in true }
         } _: { _ in
         }
     }

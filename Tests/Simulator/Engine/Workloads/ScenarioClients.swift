@@ -77,7 +77,7 @@ final class ScenarioClients: @unchecked Sendable {
     /// exist.
     func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
         call("an errand", within: delay) {
-            await $0.submit([spec]).first
+            await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             guard case .accepted(let task)?? = outcome else { return }
             sent.accepted.append(task.id)
@@ -137,7 +137,7 @@ final class ScenarioClients: @unchecked Sendable {
     private func sendUniqueKeyRequest(_ spec: TaskSpec, _ number: Int, attempt: Int) {
         guard attempt < Clients.maxAttempts else { return }
         call("the request \(number)", within: 4000) {
-            await $0.submit([spec]).first
+            await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             switch outcome ?? nil {
             case .accepted(let task):
@@ -192,7 +192,9 @@ final class ScenarioClients: @unchecked Sendable {
         let (place, value) = registerCompletion(for: signal.map { .signal($0) } ?? .task(id), isFailure: isFailure)
         let failure = TaskFailure(type: SubmittedScenarios.declined, message: "the client says so", isRetryable: false)
         call("the answer to \(id)", within: delay) {
-            await $0.result { try await $0.completeExternally(id, with: isFailure ? .failure(failure) : .value(value)) }
+            await $0.result {
+                try await $0.tasks.completeExternally(id, with: isFailure ? .failure(failure) : .value(value))
+            }
         } _: { [self] outcome in
             switch outcome {
             case .success(.finished(let status, let isRecorded)):

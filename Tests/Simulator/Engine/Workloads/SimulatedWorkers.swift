@@ -137,7 +137,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         var sentRequest = request
         if !worker.reportsHeldLeases { sentRequest.limit = free }
         world.nodes[node].call { [sentRequest] in
-            await $0.leaseTasks(sentRequest)
+            await $0.workers.leaseTasks(sentRequest)
         } _: { [self] response in
             guard workers[index].requestNumber == worker.requestNumber, !workers[index].isDown else { return }
             handleLeaseResponse(response, index, from: node)
@@ -203,7 +203,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         else { return }
         let update = AttemptUpdate(attempt: lease.attempt, checkpoint: world.observations.makeCheckpoint(for: held.run))
         world.nodes[node].call {
-            await $0.reportProgress(update, for: lease)
+            await $0.workers.reportProgress(update, for: lease)
         } _: { [self] response in
             if response == .recorded { world.observations.recordSave(held.run) }
         }
@@ -256,7 +256,7 @@ final class SimulatedWorkers: @unchecked Sendable {
             worker: name(index), taskTypes: [Self.taskType], limit: worker.slots, leaseDuration: worker.leaseDuration,
             heldLeases: leases(of: index).map(\.0).filter { $0 != lease })
         world.nodes[worker.node].call {
-            await $0.reportOutcomes([(lease, outcome)], andLease: request)
+            await $0.workers.reportOutcomes([(lease, outcome)], andLease: request)
         } _: { [self] response in
             if case .settled? = response?.verdicts.first {
                 finished += 1
@@ -285,7 +285,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
         guard world.nodes[node].state == .up, !workers[index].isDown else { return retry() }
         world.nodes[node].call {
-            await $0.reportOutcomes([(lease, outcome)]).first
+            await $0.workers.reportOutcomes([(lease, outcome)]).first
         } _: { [self] verdict in
             guard case .settled? = verdict else { return retry() }
             finished += 1

@@ -15,7 +15,7 @@ package import Logging
 ///     let world = World(WorldSettings(seed: 1, nodes: 3))
 ///     for node in world.nodes { node.start() }
 ///     world.run(until: { world.nodes.allSatisfy { $0.state == .up } }, atMost: .seconds(20))
-///     world.nodes[0].call { await $0.submit(specs) } _: { outcomes in ... }   // nil: the process died first
+///     world.nodes[0].call { await $0.submission.submit(specs) } _: { outcomes in ... }   // nil: the process died first
 ///     world.after(.seconds(1)) { world.nodes[1].crash(.kill) }
 ///     world.network.cut(from: 0, to: 2)
 ///     world.run(for: .seconds(10))

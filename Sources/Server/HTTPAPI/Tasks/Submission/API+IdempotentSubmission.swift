@@ -20,7 +20,7 @@ extension API {
     ///
     /// - Parameter body: The body of the request that contains the tasks.
     func submitTasks(_ specs: [TaskSpec], requestBody body: [UInt8]) async -> [SubmissionOutcome] {
-        var outcomes = await service.submit(specs)
+        var outcomes = await service.submission.submit(specs)
         var conflicts: [(place: Int, task: TaskID)] = []
         for case (let place, .rejected(.keyConflict(let id))) in outcomes.enumerated() { conflicts.append((place, id)) }
         guard !conflicts.isEmpty, outcomes.count == specs.count else { return outcomes }
@@ -32,7 +32,7 @@ extension API {
         }
         let repeats = await equivalentSubmissions(among: conflicts, of: specs)
         guard !repeats.isEmpty else { return outcomes }
-        for (entry, outcome) in zip(repeats, await service.submit(repeats.map(\.spec))) {
+        for (entry, outcome) in zip(repeats, await service.submission.submit(repeats.map(\.spec))) {
             outcomes[entry.place] = outcome
         }
         return outcomes
@@ -47,7 +47,7 @@ extension API {
         for start in stride(from: 0, to: conflicts.count, by: Self.concurrentLookups) {
             let found = await withTaskGroup(of: (Int, TaskLookup).self) { [service] group in
                 for (place, id) in conflicts[start...].prefix(Self.concurrentLookups) {
-                    group.addTask { (place, await service.task(id, wait: nil)) }
+                    group.addTask { (place, await service.tasks.task(id, wait: nil)) }
                 }
                 return await group.reduce(into: [(Int, TaskLookup)]()) { $0.append($1) }
             }

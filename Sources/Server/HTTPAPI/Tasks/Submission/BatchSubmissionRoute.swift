@@ -14,7 +14,7 @@ extension API {
         let format = try BodyFormat.validate(request.headers, allowsNDJSON: true)
         // Many clients send NDJSON as `application/json`, so only an NDJSON media type fixes the format.
         var items = try BatchParser.parse(
-            request.body, isNDJSON: format == .ndjson ? true : nil, now: clock(), settings: service.settings)
+            request.body, isNDJSON: format == .ndjson ? true : nil, now: clock(), settings: service.settings.lastSeen)
         for index in restrictedToken == nil ? 0..<0 : items.indices {
             guard case .task(.spec(let spec)) = items[index], let problem = await patternViolation(in: spec) else {
                 continue

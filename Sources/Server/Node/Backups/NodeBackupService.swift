@@ -1,0 +1,72 @@
+import ApusPrimitives
+import ApusService
+import ApusViews
+
+/// Exports and restores backups. Both operations must reach every ledger within one view, so they share the retry loop
+/// and the calls to primaries in this file.
+struct NodeBackupService: BackupService {
+    let node: NodeContext
+
+    var healthService: NodeHealthService { NodeHealthService(node: node) }
+    var largeResults: LargeResultClient { LargeResultClient(node: node) }
+    var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
+
+    /// The Unix epoch on this node's monotonic clock.
+    var epoch: Instant { node.now - .milliseconds(node.timestamp.milliseconds) }
+
+    /// Runs `work` with the current view, and briefly retries with the latest view while the cluster is unavailable.
+    func retryingInStableView<Value>(
+        _ work: (View) async throws(BackupFailure) -> Value
+    ) async throws(BackupFailure) -> Value {
+        let startedAt = node.now
+        while true {
+            guard let view = node.view else {
+                throw .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
+            }
+            do {
+                return try await work(view)
+            } catch {
+                guard case .unavailable = error, node.now - startedAt < Limits.ownerRetryTimeout else { throw error }
+            }
+            await node.scheduler.sleep(for: Limits.lookupRetryDelay)
+        }
+    }
+
+    /// Throws unless all members support backups. An older version would not even reject the requests, and could not
+    /// read the entries that a restore writes.
+    func requireBackupSupport(in view: View) async throws(BackupFailure) {
+        switch await settingsService.upgradeBlocker(for: Limits.waitsFeatureLevel, in: view) {
+        case nil: break
+        case .memberTooOld(let name): throw .memberTooOld(name)
+        case .unresponsive(let name): throw .unavailable("\(name) is not responding")
+        }
+    }
+
+    /// Calls the primary of a ledger, and throws if the reply is nil because the ledger is moving.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
+    func requestFromPrimary<Request, Reply>(
+        _ ledger: LedgerAssignment, _ call: Call<Request, Reply?>, _ request: Request
+    ) async throws(BackupFailure) -> Reply {
+        guard let reply = try await callPrimary(of: ledger, call, request) else { throw .ledgerChanging(ledger) }
+        return reply
+    }
+
+    func callPrimary<Request, Reply>(
+        of ledger: LedgerAssignment, _ call: Call<Request, Reply>, _ request: Request
+    ) async throws(BackupFailure) -> Reply {
+        switch await node.rpc.call(call, request, at: ledger.primary.name, within: Limits.resultPartTimeout) {
+        case .success(let reply): return reply
+        case .failure(let error):
+            throw .unavailable(
+                "cannot reach \(ledger.primary.name), which owns some of the tasks (\(error.explanation))")
+        }
+    }
+}
+
+extension BackupFailure {
+    static func ledgerChanging(_ ledger: LedgerAssignment) -> BackupFailure {
+        .unavailable(
+            "tasks on \(ledger.primary.name) (ledger \(ledger.id)) are moving to another node or still being written to disk"
+        )
+    }
+}

@@ -1,0 +1,80 @@
+import ApusPrimitives
+import ApusService
+import ApusViews
+import ApusWire
+import Logging
+
+/// Drains nodes, changes their log levels, and forces recovery. Requests for another member are forwarded to that
+/// member, because a client cannot always choose which node it connects to.
+struct NodeAdminService: AdminService {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+
+    func drain(leave: Bool) async {
+        await components.queue.drain()
+        await components.slots.drain()
+        if leave { components.node.requestStop(NodeCore.leaveRequestedByClient) }
+    }
+
+    /// Drains a member. If the node should leave but is already dead and not in the view, notifies all nodes that it
+    /// will not return.
+    func drainNode(_ name: NodeName, leave: Bool) async -> NodeAdminOutcome {
+        let dead = await components.membership.members.first { $0.id.name == name && $0.state == .dead }
+        guard leave, let dead, node.view?.member(name) == nil else {
+            return await sendAdminRequest(to: name, leave ? .leave : .drain)
+        }
+        let (responses, missing) = await fanOut.callAllNodes(.adminRequest, .dismiss(dead.id), within: .seconds(2))
+        return responses.values.allSatisfy(\.self) && missing.isEmpty
+            ? .accepted : .unavailable("the command did not reach \(missing.map(\.rawValue).joined(separator: ", "))")
+    }
+
+    func setLogLevel(_ level: Logger.Level, for time: Duration?, on name: NodeName) async -> NodeAdminOutcome {
+        await sendAdminRequest(to: name, .log(level.rawValue, for: time))
+    }
+
+    private func sendAdminRequest(to name: NodeName, _ request: NodeAdminRequest) async -> NodeAdminOutcome {
+        let gossipMembers = await components.membership.members.map(\.id.name)
+        let members = node.view?.members.map(\.id.name) ?? []
+        let known = Set([node.name] + gossipMembers + members)
+        guard known.contains(name) else { return .unknownNode(known.sorted()) }
+        switch await node.rpc.call(.adminRequest, request, at: name, within: .seconds(2)) {
+        case .success(true): return .accepted
+        case .success(false): return .unsupported
+        case .failure(let error): return .unavailable("cannot reach \(name) (\(error.explanation))")
+        }
+    }
+
+    func recoveryReport() async -> ApusService.RecoveryReport? {
+        guard let report = await node.loop.run({ node.views.recoveryReport() }) else { return nil }
+        func ledgerReport(_ ledger: ApusViews.RecoveryReport.Ledger) -> ApusService.RecoveryReport.Ledger {
+            ApusService.RecoveryReport.Ledger(
+                id: ledger.id, founder: ledger.founder, primary: ledger.primary, replicas: ledger.replicas,
+                liveReplicas: ledger.living)
+        }
+        return ApusService.RecoveryReport(
+            respondingNode: node.name, viewNumber: report.viewNumber, voters: report.voters, majority: report.majority,
+            missingVoters: report.missingVoters.map {
+                ApusService.RecoveryReport.MissingVoter(name: $0.name, hasDifferentDisk: $0.hasOtherDisk)
+            }, lostLedgers: report.lostLedgers.map(ledgerReport),
+            survivingLedgers: report.keptLedgers.map(ledgerReport),
+            isNeeded: report.isNeeded)
+    }
+
+    func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
+        // Build the report first, because the new view no longer lists the abandoned voters and ledgers.
+        guard let report = await recoveryReport() else {
+            return .unavailable("\(node.name) has not joined a cluster yet")
+        }
+        let result = await node.awaitOnLoop { [node] done in node.views.forceView(givingUp: abandoningLedgers, done) }
+        switch result {
+        case .success(let view): return .forced(viewNumber: view.number, report)
+        case .failure(let rejection):
+            switch rejection {
+            case .notNeeded, .nothingLost, .deadMemberResponded: return .rejected("\(rejection)")
+            case .noView, .behind, .inProgress, .failed, .stopped: return .unavailable("\(rejection)")
+            }
+        }
+    }
+}

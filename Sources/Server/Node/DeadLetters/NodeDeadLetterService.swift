@@ -1,0 +1,77 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWire
+
+/// Groups errors and dead letters, changes dead letters in bulk, and counts the outcomes of retries. Each owner handles
+/// its own tasks, and this node merges the responses.
+struct NodeDeadLetterService: DeadLetterService {
+    let node: NodeContext
+
+    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
+    private var taskService: NodeTaskService { NodeTaskService(node: node) }
+
+    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeOutcome {
+        if !change.isPurge, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
+            var workflows = TaskQuery()
+            (workflows.listsWorkflows, workflows.limit) = (true, 1)
+            // If this fails, the owners report the steps of workflows as `remaining`.
+            if await !taskService.tasks(matching: workflows).tasks.isEmpty {
+                _ = await settingsService.enableWorkflowRetries()
+            }
+        }
+        let query = TaskQuery(
+            statuses: [.failed], queue: change.queue, taskType: change.taskType, age: change.age, error: change.error)
+        var request = DeadLetterChangeRequest(isPurge: change.isPurge, filter: ListRequest(query, limit: 0))
+        request.filter.group = change.group
+        (request.filter.endedSince, request.filter.endedBefore) = (change.endedSince, change.endedBefore)
+        // The time in microseconds serves as the retry's ID, since two retries are unlikely to start in the same
+        // microsecond.
+        if !change.isPurge { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
+        let (responses, missing) = await fanOut.broadcastChange(
+            .changeDeadLetters, request, featureLevel: request.filter.requiredFeatureLevel, isCommitted: \.isCommitted)
+        var outcome = DeadLetterChangeOutcome(
+            changed: responses.reduce(0) { $0 + Int(clamping: $1.changed) },
+            remaining: responses.reduce(0) { $0 + Int(clamping: $1.remaining) }, missing: missing)
+        outcome.rejected = responses.reduce(0) { $0 + Int(clamping: $1.rejected) }
+        outcome.retry = request.filter.retry.map { RetryID(number: $0, count: UInt32(clamping: outcome.changed)) }
+        return outcome
+    }
+
+    func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview {
+        let request = ListRequest(query, limit: 0)
+        let (responses, missing) = await fanOut.queryAllLedgers(
+            .deadLetterGroups, request, within: .seconds(5), featureLevel: request.requiredFeatureLevel)
+        return DeadLetterOverview(
+            groups: responses.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
+    }
+
+    func errorGroups(matching query: TaskQuery) async -> ErrorOverview {
+        let (responses, missing) = await fanOut.queryAllLedgers(
+            .errors, ListRequest(query, limit: 0), within: .seconds(2), featureLevel: Limits.historyFeatureLevel)
+        let groups = responses.sorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
+        return ErrorOverview(groups: groups, at: node.timestamp, missing: missing)
+    }
+
+    func trackRetry(of ids: [TaskID]) async -> RetryID? {
+        let ids = Set(ids).sorted()
+        guard !ids.isEmpty else { return nil }
+        let number = UInt64(clamping: node.scheduler.microsecondsSince1970)
+        for start in stride(from: 0, to: ids.count, by: Limits.listedIDs) {
+            var request = ListRequest(TaskQuery(), limit: 0)
+            (request.ids, request.retry) = (Array(ids[start...].prefix(Limits.listedIDs)), number)
+            // The tasks of an owner that does not respond are counted as unknown.
+            _ = await fanOut.callAllNodes(
+                .list, request, within: .seconds(2), featureLevel: request.requiredFeatureLevel)
+        }
+        return RetryID(number: number, count: UInt32(clamping: ids.count))
+    }
+
+    func outcome(of retry: RetryID) async -> RetryOutcome {
+        let (responses, missing) = await fanOut.callAllNodes(
+            .retryCounts, retry.number, within: Limits.statusTimeout, featureLevel: Limits.historyFeatureLevel)
+        return RetryOutcome(
+            id: retry, counts: responses.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
+    }
+}

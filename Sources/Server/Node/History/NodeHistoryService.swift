@@ -1,0 +1,71 @@
+import ApusHistory
+import ApusPrimitives
+import ApusService
+
+/// Queries the metrics history and the task archive of the whole cluster.
+struct NodeHistoryService: HistoryService {
+    let node: NodeContext
+
+    /// Returns the cluster's metrics history. Collects every node's inventory, and then has each segment summed by
+    /// exactly one node.
+    func metricsHistory(matching query: HistoryQuery) async -> HistoryReport {
+        let names = historyNodes
+        let inventories = await callEach(.historySegments, with: names.map { ($0, query) })
+        let shares = HistoryInventory.assignSegments(from: Dictionary(inventories) { first, _ in first }).sorted {
+            $0.key < $1.key
+        }
+        let responses = await callEach(
+            .historySums, with: shares.map { ($0.key, HistoryAggregateRequest(query, files: $0.value)) })
+        var report = HistoryReport()
+        for (_, sums) in responses { report.sums.add(sums) }
+        report.annotations = HistoryAnnotations(inventories.flatMap(\.1.annotations.all)).all.filter(query.covers)
+        // A cluster has written no row in its first minute.
+        report.availableSince =
+            (inventories.compactMap(\.1.knownSince) + [HistoryStep.minute.start(of: node.timestamp)]).min()
+        report.grafana = node.configuration.grafana
+        report.missing = Set(names).subtracting(responses.map(\.0)).sorted()
+        return report
+    }
+
+    /// Returns a page of archived tasks from all nodes. A second round removes the tasks that any node hides, because
+    /// the node that stores a task may have missed its purge.
+    func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport {
+        let names = historyNodes
+        let pages = await callEach(.archivedTasks, with: names.map { ($0, query) })
+        var page = ArchivePage(merging: pages.map(\.1), limit: query.limit)
+        var responders = pages.map(\.0)
+        if !page.tasks.isEmpty {
+            let found = HiddenRunsRequest(runs: HiddenRuns(page.tasks.map { .init($0.key.id, upTo: $0.run) }))
+            let responses = await callEach(.hiddenRuns, with: responders.map { ($0, found) })
+            let hidden = Set(responses.flatMap(\.1.entries).map(\.id))
+            page.tasks.removeAll { hidden.contains($0.key.id) }
+            responders = responses.map(\.0)
+        }
+        return ArchiveReport(page: page, missing: Set(names).subtracting(responders).sorted())
+    }
+
+    /// The nodes that are expected to respond, sorted by name.
+    private var historyNodes: [NodeName] {
+        Set([node.name] + Array(node.links.peers.keys) + (node.view?.ledgers.map(\.primary.name) ?? [])).sorted()
+    }
+
+    /// Sends each node its request concurrently, and returns the successful responses sorted by node name.
+    private func callEach<Request, Reply>(
+        _ call: Call<Request, Reply>, with requests: [(NodeName, Request)]
+    ) async -> [(NodeName, Reply)] {
+        await withTaskGroup(of: (NodeName, Reply)?.self) { [node] group in
+            for (name, request) in requests {
+                group.addTask {
+                    guard await node.rpc.peerSupports(name) else { return nil }
+                    let response = await node.rpc.call(call, request, at: name, within: Limits.historyRequestTimeout)
+                    let reply = node.valueOrLog(
+                        response, at: .request, "a history query omits \(name)")
+                    return reply.map { (name, $0) }
+                }
+            }
+            var responses: [(NodeName, Reply)] = []
+            for await case let response? in group { responses.append(response) }
+            return responses.sorted { $0.0 < $1.0 }
+        }
+    }
+}

@@ -1,0 +1,139 @@
+import ApusMembership
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Builds the cluster report and the queue summaries from the statuses of all nodes.
+struct ClusterReportBuilder: Sendable {
+    let node: NodeContext
+
+    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
+    private var warningBuilder: ClusterWarningBuilder { ClusterWarningBuilder(node: node) }
+
+    func queueSummaries(from statuses: NodeStatuses) -> [QueueSummary] {
+        let settings = statuses.view?.settings ?? ClusterSettings()
+        var found: [String: QueueSummary] = [:]
+        for name in ["default"] + settings.queues.map(\.name) {
+            found[name] = QueueSummary(
+                name: name, depth: [:], oldestAge: nil, settings: settings.queue(name), missing: statuses.missing)
+        }
+        for status in statuses.responses.values {
+            for queue in status.queues {
+                var summary =
+                    found[queue.name]
+                    ?? QueueSummary(
+                        name: queue.name, depth: [:], oldestAge: nil, settings: settings.queue(queue.name),
+                        missing: statuses.missing)
+                for (value, count) in zip(TaskStatus.allCases, queue.counts) where count > 0 {
+                    summary.depth[value, default: 0] += Int(clamping: count)
+                }
+                summary.oldestAge = [summary.oldestAge, queue.oldestAge].compactMap(\.self).max()
+                if let statistics = queue.statistics { summary.statistics.add(statistics) }
+                found[queue.name] = summary
+            }
+        }
+        for breaker in statuses.responses.values.flatMap(\.breakers) where breaker.cooldown != nil {
+            for queue in breaker.queues where found[queue]?.breakerBlockedTypes.contains(breaker.taskType) == false {
+                found[queue]?.breakerBlockedTypes.append(breaker.taskType)
+                found[queue]?.breakerBlockedTypes.sort()
+            }
+        }
+        if statuses.responses.values.allSatisfy({ $0.waiting != nil }) {
+            let rows = Dictionary(grouping: waitReasons.waitingTasks(from: statuses), by: \.queue)
+            for name in found.keys { found[name]?.waiting = rows[name]?.countsByReason ?? [:] }
+        }
+        return found.values.sorted { $0.name < $1.name }
+    }
+
+    func clusterReport(from statuses: NodeStatuses) async -> ClusterReport {
+        let view = statuses.view
+        let localStatus = statuses.responses[node.name]
+        let digests = Set(statuses.responses.values.map { [$0.viewNumber, $0.viewDigest] })
+        let ledgers = (view?.ledgers ?? []).map { ledger in
+            ClusterReport.LedgerReport(
+                id: ledger.id, term: ledger.term, primary: ledger.primary.name, backups: ledger.backups.map(\.name),
+                founder: ledger.founder.name, isAvailable: ledger.isAvailable(in: view),
+                isFullyReplicated: ledger.replicas.count >= Int(view?.settings.copies ?? 1),
+                openTasks: statuses.responses[ledger.primary.name]?.ledgers.first { $0.id == ledger.id }?.unfinished)
+        }
+        let failovers = Set(statuses.responses.values.flatMap(\.failovers)).sorted {
+            ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term)
+        }
+        let losses = (view?.losses ?? []).map { loss in
+            // The task count was lost together with the ledger's replicas.
+            ClusterReport.Loss(ledger: loss.ledger, primary: loss.primary, view: loss.view, tasks: nil)
+        }
+        let members =
+            (statuses.members.map { self.memberReport(for: $0, from: statuses) } + absentMembers(from: statuses)).sorted
+        { $0.name < $1.name }
+        let warnings = await warningBuilder.clusterWarnings(statuses, ledgers, members)
+        var report = ClusterReport(
+            name: node.configuration.cluster, id: view?.cluster, respondingNode: node.name,
+            viewNumber: view?.number ?? 0,
+            viewDigest: localStatus?.viewDigest ?? 0, viewsAgree: digests.count <= 1,
+            voters: view?.voters.map(\.name) ?? [],
+            copies: Int(view?.settings.copies ?? 0), members: members, ledgers: ledgers,
+            failovers: failovers, losses: losses, deadLetters: deadLetterTotals(from: statuses),
+            retention: retentionTotals(from: statuses), warnings: warnings)
+        report.notices += await node.loop.run { [node] in node.unauthenticatedNotices }
+        report.tasks = taskTotals(from: statuses)
+        return report
+    }
+
+    private func deadLetterTotals(from statuses: NodeStatuses) -> NodeStatus.DeadLetters {
+        statuses.responses.values.map(\.deadLetters).reduce(into: NodeStatus.DeadLetters()) { total, deadLetters in
+            total.count &+= deadLetters.count
+            total.bytes &+= deadLetters.bytes
+            total.dropped &+= deadLetters.dropped
+            total.oldest = [total.oldest, deadLetters.oldest].compactMap(\.self).min()
+        }
+    }
+
+    private func retentionTotals(from statuses: NodeStatuses) -> NodeStatus.Retention {
+        statuses.responses.values.map(\.retention).reduce(into: NodeStatus.Retention()) { total, retention in
+            total.outcomes &+= retention.outcomes
+            total.outcomeBytes &+= retention.outcomeBytes
+            total.evicted &+= retention.evicted
+            total.queuedBytes &+= retention.queuedBytes
+        }
+    }
+
+    /// Returns the members of the view that gossip has not reported. A new process learns of live nodes one by one, and
+    /// never learns of nodes that were already down.
+    private func absentMembers(from statuses: NodeStatuses) -> [ClusterReport.MemberReport] {
+        (statuses.view?.members ?? []).filter { member in !statuses.members.contains { $0.id.name == member.id.name } }
+            .map {
+                ClusterReport.MemberReport(
+                    name: $0.id.name, state: .absent, since: node.timestamp, generation: $0.id.generation,
+                    incarnation: Incarnation(0), profile: $0.profile, load: LoadDigest(),
+                    isVoter: statuses.view?.voters.contains($0.voter) ?? false)
+            }
+    }
+
+    private func memberReport(for record: MemberRecord, from statuses: NodeStatuses) -> ClusterReport.MemberReport {
+        let status = statuses.responses[record.id.name].flatMap { $0.node == record.id ? $0 : nil }
+        let now = node.now
+        let wall = node.timestamp
+        return ClusterReport.MemberReport(
+            name: record.id.name, state: node.memberState(of: record, in: statuses.view),
+            since: Timestamp(milliseconds: wall.milliseconds - (now - record.since).milliseconds),
+            generation: record.id.generation, incarnation: record.incarnation, profile: record.profile,
+            load: status?.load ?? record.load,
+            isVoter: statuses.view?.voters.contains { $0.name == record.id.name } ?? false,
+            dataAge: status != nil ? .zero : record.reportedAt.map { now - $0 } ?? (now - record.since), status: status)
+    }
+
+    /// Returns the cluster's lifetime task counts, or nil if an owner runs an older version.
+    private func taskTotals(from statuses: NodeStatuses) -> ClusterTaskTotals? {
+        guard let view = statuses.view, statuses.responses.values.allSatisfy({ $0.waiting != nil }) else { return nil }
+        var totals = ClusterTaskTotals(
+            counts: view.retired.counts, reasons: waitReasons.waitingTasks(from: statuses).countsByReason)
+        for ledger in view.ledgers {
+            let counts = statuses.responses[ledger.primary.name]?.ledgers.first { $0.id == ledger.id }?.counts
+            if let counts { totals.counts.add(counts) } else { totals.isComplete = false }
+        }
+        return totals
+    }
+}

@@ -1,0 +1,113 @@
+import ApusPrimitives
+import ApusService
+import ApusViews
+
+/// Builds the warnings about the cluster itself, each with its effect and its fix. Any warning makes the cluster
+/// `degraded`, so application problems (no worker, stuck handlers, open circuit breakers) do not belong here: they are
+/// alerts (`AlertEvaluator`).
+struct ClusterWarningBuilder: Sendable {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+    private var healthService: NodeHealthService { NodeHealthService(node: node) }
+
+    func clusterWarnings(
+        _ statuses: NodeStatuses, _ ledgers: [ClusterReport.LedgerReport], _ members: [ClusterReport.MemberReport]
+    ) async -> [String] {
+        guard let view = statuses.view else {
+            return [await healthService.notReadyReason()].compactMap(\.self)
+                + (statuses.responses[node.name]?.warnings ?? [])
+        }
+        let registryWarning = await components.registry.warning
+        let foreignNodes = await foreignNodeWarnings()
+        // Deduplicate warnings that several nodes report.
+        let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
+            .sorted()
+        return nodeWarnings + quorumWarnings(members, view)
+            + unavailableLedgerWarnings(ledgers) + underReplicationWarnings(ledgers, members, view)
+            + fullDiskWarnings(members)
+            + keyCapacityWarnings(statuses) + redisWarnings(statuses, registryWarning) + foreignNodes
+            + members.filter { $0.state == .suspect }.map {
+                "\($0.name) is not responding; it may be down or overloaded"
+            }
+    }
+
+    /// Nodes up to version 1.2 report a type or a queue without a worker as a warning, which starts with one of these phrases.
+    private static func isApplicationProblem(_ warning: String) -> Bool {
+        warning.hasPrefix("tasks of the type \"") || warning.hasPrefix("tasks of the queue \"")
+    }
+
+    /// Returns a warning for each node that does not accept tasks. Without a quorum, all nodes have the same reason, so
+    /// there is only one warning.
+    private func quorumWarnings(_ members: [ClusterReport.MemberReport], _ view: View) -> [String] {
+        let living = view.voters.count { voter in members.contains { $0.name == voter.name && $0.state == .alive } }
+        let localReadiness = members.first { $0.name == node.name }?.status?.readiness
+        if living < view.majority {
+            return [
+                localReadiness?.notReadyReason
+                    ?? "the cluster has no quorum (voters alive: \(living) of \(view.voters.count))"
+            ]
+        }
+        return members.filter { $0.state == .alive && !$0.load.isDraining }.compactMap(
+            \.status?.readiness.notReadyReason)
+    }
+
+    private func unavailableLedgerWarnings(_ ledgers: [ClusterReport.LedgerReport]) -> [String] {
+        ledgers.filter { !$0.isAvailable }.map { ledger in
+            let holders = ([ledger.primary] + ledger.backups).map(\.rawValue).joined(separator: ", ")
+            return
+                "tasks accepted by \(ledger.founder) are unavailable, because all their replicas are down (ledger \(ledger.id)); "
+                + "restart \(ledger.backups.isEmpty ? holders : "one of \(holders)") with its data directory"
+        }
+    }
+
+    private func underReplicationWarnings(
+        _ ledgers: [ClusterReport.LedgerReport], _ members: [ClusterReport.MemberReport], _ view: View
+    ) -> [String] {
+        let underReplicated = ledgers.filter { $0.isAvailable && !$0.isFullyReplicated }
+        guard !underReplicated.isEmpty else { return [] }
+        let living = members.count { $0.state == .alive }
+        let owners = Set(underReplicated.map(\.primary)).sorted().map(\.rawValue).joined(separator: ", ")
+        let remedy = living < Int(view.settings.copies) ? "start another node" : "replication is in progress"
+        return ["tasks owned by \(owners) have fewer than \(view.settings.copies) replicas; \(remedy)"]
+    }
+
+    private func fullDiskWarnings(_ members: [ClusterReport.MemberReport]) -> [String] {
+        members.filter { $0.status?.disk.isFull == true }.map {
+            "the disk of \($0.name) is full, so the node rejects new tasks but still runs existing ones; free up disk "
+                + "space, and it resumes automatically"
+        }
+    }
+
+    private func keyCapacityWarnings(_ statuses: NodeStatuses) -> [String] {
+        statuses.responses.sorted { $0.key < $1.key }.compactMap { name, status in
+            guard let keys = status.keys, let share = keys.warningPercent else { return nil }
+            return
+                "\(name) has used \(share)% of its capacity for idempotency keys (\(MessageText.count(keys.count, "key"))); at 100% it "
+                + "rejects tasks with new keys, which also stops schedules, so shorten idempotency_window or raise "
+                + "--max-queued-bytes"
+        }
+    }
+
+    private func foreignNodeWarnings() async -> [String] {
+        let foreignNodes = await components.membership.foreignNodes
+        guard !foreignNodes.isEmpty else { return [] }
+        let names = foreignNodes.map { "\($0.name) at \($0.address)" }.joined(separator: ", ")
+        return [
+            "\(node.name) is ignoring messages from a different cluster that is also named \(node.configuration.cluster) "
+                + "(\(names)); give each cluster a distinct --cluster name"
+        ]
+    }
+
+    private func redisWarnings(_ statuses: NodeStatuses, _ registryWarning: String?) -> [String] {
+        let disconnected = statuses.responses.filter { $0.value.isRegistryConnected == false }
+        guard !disconnected.isEmpty else { return [registryWarning].compactMap(\.self) }
+        return Dictionary(grouping: disconnected.keys) { disconnected[$0]?.registryProblem ?? "" }.map {
+            reason, names in
+            let names = names.sorted().map(\.rawValue).joined(separator: ", ")
+            return
+                "\(names) cannot use Redis\(reason.isEmpty ? "" : " (\(reason))"); results stay on the nodes until it is back, and new "
+                + "nodes may not discover the cluster"
+        }.sorted()
+    }
+}

@@ -1,0 +1,275 @@
+import ApusMembership
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Builds this node's metrics. A test compares them with the table in the manual's `Monitoring.md`.
+struct MetricsBuilder: Sendable {
+    let node: NodeContext
+    let fullDisks: FullDiskCache
+
+    func metrics(from stats: NodeStats) -> [Metric] {
+        queueMetrics(stats) + taskMetrics(stats) + clusterMetrics(stats) + nodeMetrics(stats) + tableMetrics(stats)
+    }
+
+    private func tableMetrics(_ stats: NodeStats) -> [Metric] {
+        let tables = (stats.tables + [fullDisks.tableStats(at: node.now)])
+            .sorted { $0.name < $1.name }
+        func labeledMetric(_ name: String, _ kind: Metric.Kind, _ help: String, _ value: (TableStats) -> Double)
+            -> Metric
+        {
+            .labeled(name, kind, help, by: "table", tables.map { ($0.name, value($0)) })
+        }
+        return [
+            labeledMetric(
+                "apus_table_entries", .gauge, "Current number of entries in each size-limited internal table."
+            ) {
+                Double($0.entries)
+            },
+            labeledMetric("apus_table_limit", .gauge, "Maximum number of entries in each internal table.") {
+                Double($0.limit)
+            },
+            labeledMetric(
+                "apus_table_dropped_total", .counter, "Entries evicted or rejected because an internal table was full."
+            ) {
+                Double($0.dropped)
+            },
+            .gauge(
+                "apus_queues_without_metrics",
+                "Queues that share the metric label `other`, because the limit on queue labels was reached.",
+                stats.aggregatedQueueCount),
+        ]
+    }
+
+    private func queueMetrics(_ stats: NodeStats) -> [Metric] {
+        typealias QueueValues = (counted: TaskMeter.Queue, now: NodeStats.Queue)
+        let queues: [QueueValues] = zip(stats.counted.tasks.queues, stats.queues).map { ($0, $1) }
+        func metric(
+            _ name: String, _ kind: Metric.Kind, _ help: String, _ value: (QueueValues) -> Metric.Value
+        ) -> Metric {
+            Metric(name, kind, help, queues.map { Metric.Series([.init("queue", $0.counted.name)], value($0)) })
+        }
+        func labeledMetric(
+            _ name: String, _ kind: Metric.Kind, _ help: String, by label: String,
+            _ values: (QueueValues) -> [(String, Double)]
+        ) -> Metric {
+            Metric(
+                name, kind, help,
+                queues.flatMap { queue in
+                    values(queue).map {
+                        Metric.Series([.init("queue", queue.counted.name), .init(label, $0.0)], .number($0.1))
+                    }
+                })
+        }
+        let ends: [TaskStatus] = [.completed, .failed, .cancelled, .expired]
+        let kept: [TaskStatus] = [.scheduled, .blocked, .pending, .processing, .failed]
+        let metered = Set(queues.map(\.counted.name))
+        let waiting = Dictionary(grouping: stats.waiting) { metered.contains($0.queue) ? $0.queue : TaskMeter.other }
+        return [
+            metric("apus_tasks_accepted_total", .counter, "Tasks accepted and owned by this node.") {
+                .number(Double($0.counted.accepted))
+            },
+            labeledMetric(
+                "apus_tasks_ended_total", .counter, "Finished tasks owned by this node, by final status.", by: "status"
+            ) { queue in
+                ends.map { ($0.name, Double(queue.counted.ended[Int($0.rawValue)])) }
+            },
+            metric("apus_attempts_started_total", .counter, "Attempts started for tasks owned by this node.") {
+                .number(Double($0.counted.started))
+            },
+            labeledMetric("apus_attempts_ended_total", .counter, "Finished attempts, by result.", by: "result") {
+                queue in
+                TaskMeter.AttemptEnd.allCases.map { ($0.name, Double(queue.counted.attempts[$0.rawValue])) }
+            },
+            labeledMetric(
+                "apus_tasks", .gauge,
+                "Tasks currently owned by this node, by status. The status `failed` counts dead letters.", by: "status"
+            ) { queue in
+                kept.map { ($0.name, Double(queue.now.depth[Int($0.rawValue)])) }
+            },
+            labeledMetric("apus_tasks_waiting", .gauge, "Waiting tasks owned by this node, by reason.", by: "reason") {
+                queue in
+                let counts = waiting[queue.counted.name]?.countsByReason ?? [:]
+                return WaitReason.allCases.map { ($0.name, Double(counts[$0] ?? 0)) }
+            },
+            metric(
+                "apus_queue_oldest_ready_age_seconds", .gauge,
+                "Time that the oldest ready task has been waiting, or 0 if no task is ready."
+            ) { .number($0.now.oldestAge.secondsValue) },
+            metric("apus_queue_paused", .gauge, "Whether the queue is paused.") { .number($0.now.isPaused ? 1 : 0) },
+            metric("apus_task_wait_seconds", .histogram, "Time from when a task is due until its first attempt starts.")
+            {
+                .histogram($0.counted.waits)
+            },
+            metric("apus_task_run_seconds", .histogram, "Run time of completed and failed attempts.") {
+                .histogram($0.counted.runs)
+            },
+        ]
+    }
+
+    private func taskMetrics(_ stats: NodeStats) -> [Metric] {
+        [
+            .labeled(
+                "apus_tasks_refused_total", .counter, "Task submissions that this node rejected, by reason.",
+                by: "reason", node.meters.rejections.map { ($0.rawValue, Double($1)) }),
+            .counter(
+                "apus_duplicates_discarded_total",
+                "Duplicate attempt results and errors, discarded because the task had already finished.",
+                stats.counters.duplicatesDiscarded),
+            .counter(
+                "apus_tasks_stolen_total", "Tasks that this node took from other nodes through work stealing.",
+                stats.stolen),
+            .counter(
+                "apus_tasks_forwarded_total",
+                "Tasks forwarded to another node because this node could not accept them.",
+                node.meters.forwarded.total),
+            .labeled(
+                "apus_records_dropped_total", .counter, "Results and dead letters evicted early to free capacity.",
+                by: "kind",
+                [
+                    ("dead_letter", Double(stats.counters.deadLettersEvicted)),
+                    ("result", Double(stats.counters.outcomesEvictedEarly)),
+                ]),
+            .gauge(
+                "apus_idempotency_keys", "Idempotency keys stored on this node.", stats.keys.count),
+            .gauge(
+                "apus_idempotency_keys_bytes",
+                "Bytes used by idempotency keys in this node's fullest ledger (task partition).",
+                stats.keys.bytes),
+            .gauge(
+                "apus_idempotency_keys_limit_bytes",
+                "Maximum bytes for idempotency keys in one ledger (task partition).", stats.keys.limit),
+            .gauge(
+                "apus_results_short", "Under-replicated large results of tasks owned by this node.",
+                stats.underReplicatedResults),
+            .gauge(
+                "apus_schedules_missed", "Schedules owned by this node that missed their most recent run.",
+                stats.lateSchedules),
+            .counter(
+                "apus_failovers_total", "Ledgers (task partitions) that this node took over from other nodes.",
+                stats.counted.failovers),
+            .counter(
+                "apus_tasks_recovered_total", "Unfinished tasks that this node recovered in failovers.",
+                stats.counted.recovered),
+        ]
+    }
+
+    private func clusterMetrics(_ stats: NodeStats) -> [Metric] {
+        let view = stats.view
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        let mine = view?.ledgers.filter { $0.primary == me } ?? []
+        let fullyReplicated = mine.count { $0.replicas.count >= Int(view?.settings.copies ?? 1) }
+        let unavailable = view?.ledgers.count { !$0.isAvailable(in: view) } ?? 0
+        return [
+            .labeled(
+                "apus_members", .gauge, "Cluster members as seen by this node, by state.", by: "state",
+                memberCountsByState(stats)),
+            .gauge(
+                "apus_view_number", "Version of the cluster configuration (membership and settings) on this node.",
+                Double(view?.number ?? 0)),
+            .gauge("apus_may_start", "Whether this node is allowed to start tasks.", stats.mayStart),
+            .gauge(
+                "apus_quorum_reachable", "Whether this node can reach a majority of the voters.",
+                stats.reachesMajority),
+            .gauge(
+                "apus_unauthenticated",
+                "Whether other machines can connect without a cluster key or without an API token.",
+                stats.isUnauthenticated),
+            .labeled(
+                "apus_ledgers", .gauge,
+                "Ledgers (task partitions) owned by this node: `whole` if fully replicated, otherwise `short`.",
+                by: "copies", [("whole", Double(fullyReplicated)), ("short", Double(mine.count - fullyReplicated))]),
+            .gauge(
+                "apus_ledgers_unavailable", "Ledgers (task partitions) in the cluster that have no live owner.",
+                unavailable),
+            .gauge(
+                "apus_ledgers_lost",
+                "Ledgers (task partitions) lost with their unfinished tasks since this process started.",
+                Double(stats.counted.lostLedgers)),
+            .histogram(
+                "apus_replication_seconds", "Time from sending entries to a replica until it acknowledges them.",
+                stats.counted.replication),
+            .gauge("apus_links", "Peers that this node is connected to.", stats.links),
+            .gauge(
+                "apus_links_missing",
+                "Live members that this node has been unable to connect to for at least 10 seconds.",
+                stats.missingLinks
+            ),
+            .counter(
+                "apus_gossip_suspicions_total", "Times that gossip suspected a member of being down.",
+                stats.counted.suspicions),
+        ]
+    }
+
+    private func memberCountsByState(_ stats: NodeStats) -> [(String, Double)] {
+        var counts: [ClusterReport.MemberState: Int] = [:]
+        for record in stats.members {
+            counts[node.memberState(of: record, in: stats.view), default: 0] += 1
+        }
+        let known = Set(stats.members.map(\.id.name))
+        counts[.absent] = stats.view?.members.count { !known.contains($0.id.name) } ?? 0
+        return [.alive, .suspect, .dead, .left, .joining, .absent].map { ($0.rawValue, Double(counts[$0] ?? 0)) }
+    }
+
+    private func nodeMetrics(_ stats: NodeStats) -> [Metric] {
+        [
+            .gauge("apus_slots", "Maximum number of tasks that this node runs concurrently.", node.configuration.slots),
+            .gauge("apus_slots_busy", "Slots on this node that are running a task.", stats.busySlots),
+            .gauge("apus_workers", "Workers polling this node for tasks.", stats.workers.count),
+            .gauge("apus_worker_slots", "Total slots of the workers polling this node.", stats.workers.slots),
+            .gauge(
+                "apus_worker_slots_stuck",
+                "Worker slots held by handlers that are still running after their attempt ended.",
+                stats.workers.stuck),
+            .gauge(
+                "apus_worker_slots_busy", "Tasks owned by this node that are leased to workers.", stats.workers.busy),
+            .histogram("apus_journal_sync_seconds", "Time to sync the journal to disk.", stats.syncTimes),
+            .gauge("apus_journal_bytes", "Size of the journal on disk.", stats.journal.bytesOnDisk),
+            .labeled(
+                "apus_work_bytes", .gauge, "Size of the files that tasks have left in the work directory.",
+                by: "folder",
+                (node.platform.workFiles?.sizes.bytes ?? []).map { ($0.directory, Double($0.bytes)) }),
+            .gauge(
+                "apus_certificate_end_timestamp_seconds",
+                "Unix time when the HTTPS certificate expires. Absent without a certificate.",
+                (node.configuration.certificate?()).map { Double($0.expiresAt.milliseconds / 1000) }),
+            .gauge("apus_disk_full", "Whether the disk that holds the journal is full.", stats.journal.isFull),
+            .gauge("apus_result_bytes", "Disk space used by large results on this node.", stats.resultCapacity.bytes),
+            .gauge(
+                "apus_result_limit_bytes", "Current disk space limit for large results on this node.",
+                stats.resultCapacity.limit),
+            .gauge(
+                "apus_redis_connected", "Whether this node is connected to Redis. Absent if Redis is not configured.",
+                stats.isRegistryConnected.map { $0 ? 1 : 0 }),
+            .gauge(
+                "apus_redis_unwritten_results", "Finished tasks waiting to be written to Redis.",
+                stats.unwrittenResults),
+            .gauge(
+                "apus_redis_need_bytes",
+                "Estimated Redis memory for this node's results if tasks keep finishing at the last minute's rate.",
+                stats.registryMemoryEstimate),
+            .labeled(
+                "apus_ignored_errors_total", .counter, "Non-fatal errors on this node, by component.", by: "place",
+                node.ignored.counts),
+            .labeled(
+                "apus_warnings", .gauge, "Active warnings on this node, by kind. Run `apus status` for details.",
+                by: "kind",
+                HealthWarning.Kind.allCases.map { kind in
+                    (kind.rawValue, Double(stats.healthWarnings.count { $0.kind == kind }))
+                }),
+            .counter(
+                "apus_log_lines_dropped_total", "Log lines dropped because standard error was not read fast enough.",
+                node.configuration.logLoss?().lines ?? 0),
+            .histogram(
+                "apus_loop_delay_seconds", "Event loop lag, sampled once per second.",
+                stats.counted.delays),
+            .counter(
+                "apus_turns_total", "Iterations of this node's task scheduler.",
+                stats.counted.turns),
+            Metric(
+                "apus_build_info", .gauge, "Always 1, with the Apus version as a label.",
+                [Metric.Series([.init("version", Release.version)], .number(1))]),
+        ]
+    }
+}

@@ -1,0 +1,50 @@
+import ApusPrimitives
+import ApusService
+
+/// Reports this node's liveness and readiness.
+struct NodeHealthService: HealthService {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+
+    func nodeHealth() async -> NodeHealth {
+        let members = await components.membership.members
+        let queue = components.queue
+        let pending = await queue.load()
+        let others = members.filter { $0.state.isLiving && $0.id.name != node.name }
+        let unready = await notReadyReason()
+        let status: NodeHealth.Status =
+            await queue.isDraining
+            ? .draining : unready != nil ? .starting : members.contains { $0.state == .suspect } ? .degraded : .healthy
+        return NodeHealth(
+            status: status, node: node.name, members: others.count + 1, workers: node.configuration.slots,
+            pendingTasks: others.reduce(UInt64(pending.ready)) { $0 + UInt64($1.load.ready) },
+            completedTasks: await queue.completedCount, timestamp: node.timestamp)
+    }
+
+    func isLive() async -> Bool { node.now - node.platform.lastTurn() < .seconds(1) }
+
+    func notReadyReason() async -> String? { await components.queue.notReadyReason }
+
+    func replicaShortage() async -> String? { await components.queue.replicaShortage }
+
+    func rollingRestartBlocker() async -> String? {
+        guard !node.isStartupWaitOver else { return nil }
+        let names = node.links.peers.keys.filter { node.links.isLinked($0) }.sorted() + [node.name]
+        let responses = await concurrentMap(names) { [self] name -> RepairStatus? in
+            switch await node.rpc.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
+            case .success(let repairStatus): return repairStatus
+            // Dropped: older releases do not support this request, and an unresponsive node is not worth waiting for.
+            case .failure: return nil
+            }
+        }.compactMap(\.self)
+        let underReplicated = responses.reduce(UInt64(0)) { $0 &+ $1.underReplicated }
+        guard underReplicated > 0, responses.contains(where: \.isReady) else {
+            node.startupReadiness.endWait()
+            return nil
+        }
+        return
+            "the cluster is re-replicating \(MessageText.count(underReplicated, "large result")); \(node.name) accepts tasks, and reports ready "
+            + "when replication finishes or \(Limits.startupRepairWait.components.seconds / 60) minutes after its start, whichever comes first"
+    }
+}

@@ -1,0 +1,149 @@
+import ApusMembership
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Serves reports, live statistics, alerts and metrics. Except for the metrics, which describe this node alone, each
+/// request collects the current state from all nodes.
+struct NodeMonitoringService: MonitoringService {
+    let node: NodeContext
+    let fullDisks: FullDiskCache
+
+    private var blockerFinder: BlockerFinder { BlockerFinder(node: node) }
+    private var components: NodeComponents { node.components }
+    private var deadLetterService: NodeDeadLetterService { NodeDeadLetterService(node: node) }
+    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+    private var metricsBuilder: MetricsBuilder { MetricsBuilder(node: node, fullDisks: fullDisks) }
+    private var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: node) }
+    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
+    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
+
+    func clusterReport() async -> ClusterReport {
+        await reportBuilder.clusterReport(from: await fanOut.collectStatuses())
+    }
+
+    func queueSummaries() async -> [QueueSummary] { reportBuilder.queueSummaries(from: await fanOut.collectStatuses()) }
+
+    func scalingReport(at now: Timestamp) async -> ScalingReport {
+        let statuses = await fanOut.collectStatuses(within: Limits.scalingStatusTimeout)
+        return ScalingReport(reportBuilder.queueSummaries(from: statuses), statuses.nodeSlots, at: now)
+    }
+
+    func workerList() async -> WorkerList { await fanOut.collectStatuses().workerList }
+
+    func metrics() async -> [Metric] {
+        var stats = await components.queue.nodeStats()
+        stats.waiting = stats.waiting.markingUnserved(
+            await waitReasons.unservedKinds(among: stats.waiting.presumedServed))
+        return metricsBuilder.metrics(from: stats) + (await node.loop.run { [node] in node.history.types }).metrics
+            + stats.backups.metrics + ProcessStats.metrics
+    }
+
+    func alerts() async -> AlertReport {
+        let statuses = await fanOut.collectStatuses()
+        var evaluator = AlertEvaluator(now: node.timestamp)
+        evaluator.queues = reportBuilder.queueSummaries(from: statuses)
+        evaluator.waiting = waitReasons.waitingTasks(from: statuses)
+        evaluator.types = await typeService.taskTypeReports(from: statuses)
+        evaluator.workerList = statuses.workerList
+        evaluator.warnings = await reportBuilder.clusterReport(from: statuses).warnings
+        let stalled = await fetchStalledKeys(statuses)
+        evaluator.stalledKeys = stalled.keys.map { key in
+            AlertEvaluator.StalledKeyReport(
+                key: key.head.spec.orderingKey ?? "",
+                head: blockerFinder.makeBlocker(for: blockerFinder.makeSnapshot(of: key.head, owner: nil)),
+                waiting: key.waiting,
+                age: key.age)
+        }
+        evaluator.stalledKeyCount = stalled.total
+        let failing = evaluator.types.filter { $0.isFailing || !$0.breakers.isEmpty }
+        for type in failing.prefix(Limits.explainedTypes) {
+            evaluator.errors += await deadLetterService.errorGroups(matching: TaskQuery(taskType: type.name)).groups
+                .groups
+        }
+        return AlertReport(alerts: evaluator.alerts, missing: statuses.missing)
+    }
+
+    /// Fetches the stalled ordering keys, querying only the nodes that have blocked tasks and understand the request.
+    private func fetchStalledKeys(_ statuses: NodeStatuses) async -> StalledKeys {
+        let owners = statuses.responses.filter { _, status in
+            status.featureLevel >= Limits.alertsFeatureLevel && (status.waiting ?? []).contains { $0.reason == .others }
+        }
+        let replies: [StalledKeys?] = await concurrentMap(owners.keys.sorted()) { [self] owner in
+            let reply = await node.rpc.call(.stalledKeys, (), at: owner, within: .seconds(2))
+            return node.valueOrLog(reply, at: .request, "alerts may omit blocked ordering keys on \(owner)")
+        }
+        var stalled = StalledKeys()
+        for case let reply? in replies { stalled.add(reply.keys, total: reply.total) }
+        return stalled
+    }
+
+    func liveStats() async -> ClusterLiveStats {
+        let (responses, _) = await fanOut.callAllNodes(.liveStats, (), within: Limits.liveStatsTimeout)
+        let members = await components.membership.members
+        let view = node.view
+        return ClusterLiveStats(
+            at: node.timestamp, cluster: node.configuration.cluster, clusterID: view?.cluster,
+            respondingNode: node.identity, members: self.liveStatsMembers(members, view), viewNumber: view?.number ?? 0,
+            voters: view?.voters.map(\.name) ?? [],
+            ledgers: (view?.ledgers ?? []).map {
+                ClusterLiveStats.Ledger(id: $0.id, primary: $0.primary.name, backups: $0.backups.map(\.name))
+            }, nodes: responses, pausedQueues: Set((view?.settings.queues ?? []).lazy.filter(\.isPaused).map(\.name)))
+    }
+
+    func recentSamples(seconds: Int) async -> ClusterSamples {
+        let (responses, missing) = await fanOut.callAllNodes(.samples, UInt64(seconds), within: Limits.statusTimeout)
+        return ClusterSamples(nodes: responses, missing: missing)
+    }
+
+    func clientAddresses() async -> [Address] {
+        let members = await components.membership.members.map(\.profile.http)
+        return members + (node.view?.members.map(\.profile.http) ?? [])
+    }
+
+    /// Returns the members sorted by name, including members of the view that gossip has not reported to this process.
+    private func liveStatsMembers(_ records: [MemberRecord], _ view: View?) -> [ClusterLiveStats.Member] {
+        let known = records.map {
+            ClusterLiveStats.Member(
+                name: $0.id.name, state: node.memberState(of: $0, in: view), generation: $0.id.generation,
+                http: $0.profile.http)
+        }
+        let absent = (view?.members ?? []).filter { member in !known.contains { $0.name == member.id.name } }.map {
+            ClusterLiveStats.Member(
+                name: $0.id.name, state: .absent, generation: $0.id.generation, http: $0.profile.http)
+        }
+        return (known + absent).sorted { $0.name < $1.name }
+    }
+}
+
+extension NodeContext {
+    /// Returns the state to report for a member. A dead member is reported as `left` once it needs no more attention:
+    /// other nodes have taken over its work, and it has not returned.
+    func memberState(of record: MemberRecord, in view: View?) -> ClusterReport.MemberState {
+        switch record.state {
+        case .alive: view?.member(record.id) != nil ? .alive : .joining
+        case .suspect: .suspect
+        case .dead:
+            // A node that died before this process started is not expected to return.
+            view?.member(record.id.name) == nil
+                && (now - record.since > Limits.deadNodeGracePeriod || record.reportedAt.map { $0 < startedAt } ?? true
+                    || isDismissed(record.id))
+                ? .left : .dead
+        case .left: .left
+        }
+    }
+}
+
+extension Limits {
+    /// The longer timeout for scaling reports. Autoscalers cannot use a report with missing nodes, and wait 3 s or more
+    /// for a response.
+    fileprivate static let scalingStatusTimeout = Duration.seconds(2)
+    /// The maximum number of failing task types whose errors are fetched for one alert report.
+    fileprivate static let explainedTypes = 5
+    /// How long a live statistics request waits for each node. The timeout is short because the next request follows
+    /// soon.
+    static let liveStatsTimeout = Duration.milliseconds(200)
+    /// How long a dead node is expected to return. Restarting a node or replacing its machine takes less time.
+    static let deadNodeGracePeriod = Duration.seconds(600)
+}

@@ -1,0 +1,116 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Determines why tasks are waiting. Each owner counts its own tasks, but only the statuses of all nodes together show
+/// whether a task type is served.
+struct WaitReasonResolver: Sendable {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+
+    /// Returns the counts of waiting tasks from all nodes that responded, with unserved tasks marked as such.
+    func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
+        let rows = statuses.responses.sorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
+        return rows.markingUnserved(unservedKinds(among: rows.presumedServed, from: statuses))
+    }
+
+    /// Returns the kinds that no node or worker serves. Other nodes are queried only if this node does not serve all of
+    /// the kinds itself.
+    func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
+        let takenQueues = node.configuration.servedQueues
+        let others = kinds.filter { !components.slots.serves($0.type) || !takenQueues.includesQueue($0.queue) }
+        return others.isEmpty ? [] : unservedKinds(among: others, from: await fanOut.collectStatuses())
+    }
+
+    private func unservedKinds(among kinds: Set<TaskKind>, from statuses: NodeStatuses) -> Set<TaskKind> {
+        guard !kinds.isEmpty, statuses.uncertainNodes.isEmpty else { return [] }
+        let endpointTypes = Set((statuses.view?.settings.types ?? []).filter { $0.endpoint != nil }.map(\.name))
+        let nodes = statuses.responses.map { name, status in
+            (
+                types: endpointTypes.union(status.taskTypes),
+                queues: name == node.name ? node.configuration.servedQueues : node.capabilities.queues(of: status.node)
+            )
+        }
+        let workers = statuses.workerList.workers.filter { $0.state == .alive }
+        return kinds.filter { kind in
+            !nodes.contains { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) }
+                && !workers.contains { $0.serves(kind) }
+        }
+    }
+
+    /// Builds the list request for a query. If the query filters by a wait reason that depends on whether a type is
+    /// served, the request includes the unserved kinds.
+    ///
+    /// - Returns: the request, and the nodes for which the served types are unknown.
+    func listRequest(_ query: TaskQuery, limit: Int) async -> (request: ListRequest, unsure: [NodeName]) {
+        var request = ListRequest(query, limit: limit)
+        guard let reason = query.waiting, reason.mayBeUnserved || reason == .unserved else { return (request, []) }
+        let statuses = await fanOut.collectStatuses()
+        let kinds = Set(waitingTasks(from: statuses).filter { $0.reason == .unserved }.compactMap(\.kind))
+        request.unserved = Set(kinds.sorted().prefix(Limits.unservedKinds))
+        return (request, statuses.uncertainNodes)
+    }
+
+    /// Replaces the owner's wait reason with `unserved` for tasks that no node or worker serves.
+    func markUnserved(_ tasks: inout [TaskSnapshot]) async {
+        let unserved = await unservedKinds(among: Set(tasks.filter { $0.waiting?.mayBeUnserved == true }.map(\.kind)))
+        for index in tasks.indices where tasks[index].waiting?.mayBeUnserved == true {
+            if unserved.contains(tasks[index].kind) { tasks[index].waiting = .unserved }
+        }
+    }
+
+    /// Converts the wait cause that an owner reports into the wait reason that clients see.
+    func waitReason(_ cause: WaitCause, of task: TaskSnapshot) async -> WaitReason? {
+        var tasks = [task]
+        let queue = node.settings?.queue(task.spec.queue)
+        tasks[0].waiting =
+            switch cause {
+            case .ended, .running, .granted: nil
+            case .notDue: .delayed
+            case .retryBackoff: .retrying
+            case .dependencies, .order: .others
+            case .fence, .ownerPaused: .moving
+            case .queuePaused: .paused
+            case .queueLimited, .typeLimited: .limit
+            case .breakerOpen: .breaker
+            case .awaitingIsolation, .behind, .next: queue?.rate != nil || queue?.concurrency != nil ? .limit : .free
+            }
+        await markUnserved(&tasks)
+        return tasks[0].waiting
+    }
+}
+
+extension NodeStatuses {
+    /// The nodes whose workers are unknown, because the nodes did not respond or run an older version.
+    fileprivate var uncertainNodes: [NodeName] {
+        Set(missing + responses.filter { $0.value.waiting == nil }.keys).sorted()
+    }
+}
+
+extension [WaitingTasks] {
+    /// The task kinds that, according to their owners, only wait for a slot.
+    var presumedServed: Set<TaskKind> { Set(filter(\.reason.mayBeUnserved).compactMap(\.kind)) }
+
+    func markingUnserved(_ unserved: Set<TaskKind>) -> [WaitingTasks] {
+        map { row in
+            var row = row
+            if row.reason.mayBeUnserved, let kind = row.kind, unserved.contains(kind) { row.reason = .unserved }
+            return row
+        }
+    }
+
+    var countsByReason: [WaitReason: UInt64] { reduce(into: [:]) { $0[$1.reason, default: 0] &+= $1.count } }
+}
+
+extension [String] {
+    /// Returns whether this list of served queues includes `queue`. An empty list means all queues.
+    fileprivate func includesQueue(_ queue: String) -> Bool { isEmpty || contains(queue) }
+}
+
+extension TaskSnapshot {
+    fileprivate var kind: TaskKind { TaskKind(queue: spec.queue, type: spec.type) }
+}

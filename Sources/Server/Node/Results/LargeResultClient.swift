@@ -1,0 +1,269 @@
+import ApusJournal
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Stores and fetches results that are too large for a ledger, and that are replicated separately on several nodes.
+struct LargeResultClient: Sendable {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+
+    /// Stores a result on as many nodes as a task has replicas, preferring this node and then the replicas of the
+    /// task's ledger. Uses fewer nodes if too few have disk space.
+    ///
+    /// - Returns: the result's location, or nil if no node could store it.
+    func storeLargeResult(_ bytes: [UInt8], of attempt: AttemptID) async -> DetachedResult? {
+        let id = ResultID(task: attempt.id, token: attempt.token)
+        let (alive, copies) = await components.queue.resultPlacement
+        let ledger = node.view?.ledger(attempt.ledger)
+        let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.backups.map(\.name) } ?? [])
+        func rank(_ holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
+        var holders: [StoreHolder] = []
+        for holder in alive.sorted(by: { (rank($0), $0) < (rank($1), $1) }) where holders.count < copies {
+            if await sendResult(bytes, id, to: holder) { holders.append(holder) }
+        }
+        guard !holders.isEmpty else { return nil }
+        return DetachedResult(
+            byteCount: UInt32(clamping: bytes.count), checksum: CRC32C.checksum(of: bytes), holders: holders.sorted())
+    }
+
+    /// Sends a result to `holder`, and returns true once the result is on that node's disk.
+    private func sendResult(_ bytes: [UInt8], _ id: ResultID, to holder: StoreHolder) async -> Bool {
+        if holder.name == node.name {
+            return await node.awaitOnLoop { [node] done in node.results.store(bytes, as: id, completion: done) }
+        }
+        var offset = 0
+        while offset < bytes.count {
+            let part = Array(bytes[offset..<min(offset + Limits.resultPartBytes, bytes.count)])
+            let request = StoreResultRequest(
+                id: id, byteCount: UInt32(clamping: bytes.count), offset: UInt32(clamping: offset), part: part)
+            guard
+                case .success(true) = await node.rpc.call(
+                    .storeResult, request, at: holder.name, within: Limits.resultPartTimeout)
+            else { return false }
+            offset += part.count
+        }
+        return true
+    }
+
+    /// Fetches a result from any reachable holder, and notifies the task's owner if a replica is missing or corrupt.
+    func loadLargeResult(_ id: ResultID, _ result: DetachedResult) async -> LoadedResult {
+        let (loaded, hasBadReplica) = await fetchFromHolders(id, result)
+        if hasBadReplica { await reportBadReplica(id) }
+        return loaded
+    }
+
+    private func fetchFromHolders(
+        _ id: ResultID, _ result: DetachedResult
+    ) async -> (result: LoadedResult, isDoubtful: Bool) {
+        await components.results.beginLoad(on: node.loop)
+        var loaded: [UInt8]?
+        var isAnyHolderUnreachable = false
+        var hasBadReplica = false
+        // Try this node's own disk first.
+        for holder in result.holders.sorted(by: { $0.name == node.name && $1.name != node.name }) where loaded == nil {
+            switch await fetchResult(id, Int(result.byteCount), from: holder) {
+            case .available(let bytes) where CRC32C.checksum(of: bytes) == result.checksum: loaded = bytes
+            case .available:
+                node.logger.error(
+                    "a stored result is corrupt", metadata: ["task": "\(id.task)", "at": "\(holder.name)"])
+                hasBadReplica = true
+            case .lost: hasBadReplica = true
+            case .unreachable:
+                if await node.loop.run({ !node.results.isGone(holder) }) { isAnyHolderUnreachable = true }
+            }
+        }
+        await node.loop.run { node.results.endLoad() }
+        if let loaded { return (.available(loaded), hasBadReplica) }
+        return (isAnyHolderUnreachable ? .unreachable : .lost, hasBadReplica)
+    }
+
+    private func fetchResult(_ id: ResultID, _ byteCount: Int, from holder: StoreHolder) async -> LoadedResult {
+        var bytes: [UInt8] = []
+        while bytes.count < byteCount {
+            let request = FetchResultRequest(id: id, offset: UInt32(clamping: bytes.count))
+            switch await node.rpc.call(.readResult, request, at: holder.name, within: Limits.resultPartTimeout) {
+            case .success(let part?):
+                guard !part.isEmpty, bytes.count + part.count <= byteCount else { return .lost }
+                if bytes.isEmpty { bytes.reserveCapacity(byteCount) }
+                bytes += part
+            case .success(nil): return .lost
+            case .failure: return .unreachable
+            }
+        }
+        return .available(bytes)
+    }
+
+    /// Adds a detached result to the task in `lookup`. If the result is temporarily unreachable, the whole task is
+    /// reported as unavailable, because a client would mistake a missing result for an empty one.
+    func attachingResult(_ lookup: TaskLookup, _ hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
+        guard case .found(var task) = lookup, let detached = task.detached, let token = task.finalToken else {
+            return lookup
+        }
+        guard await hasCapacity(Int(detached.byteCount)) else {
+            return .unavailable(
+                "\(node.name) cannot buffer this large result until slow clients have read their responses; try again")
+        }
+        switch await loadLargeResult(ResultID(task: task.id, token: token), detached) {
+        case .available(let bytes): task.result = bytes
+        case .unreachable:
+            let holders = detached.holders.map(\.name.rawValue).joined(separator: ", ")
+            return .unavailable(
+                "task \(task.id) completed, but no node that stores its \(detached.byteCount)-byte result is reachable "
+                    + "(\(holders)); try again")
+        case .lost: task.markResultLost()
+        }
+        return .found(task)
+    }
+
+    /// Re-replicates a result to replace the replicas on departed nodes.
+    ///
+    /// - Parameter without: the holders whose replicas are unusable. A holder that merely lost its replica may receive
+    ///   a new one.
+    /// - Returns: the new list of holders, or nil if no replica is readable or no node accepted a new one.
+    func repairResult(
+        _ id: ResultID, _ result: DetachedResult, among members: ResultHolders, copies: Int,
+        without: [StoreHolder: CopyState] = [:]
+    ) async -> [StoreHolder]? {
+        guard case .available(let bytes) = await fetchFromHolders(id, result).result else { return nil }
+        var holders = result.holders.filter { members.contains($0) && without[$0] == nil }
+        let before = holders.count
+        let candidates = members.alive.filter { !holders.contains($0) && without[$0] != .unreadable }
+        for holder in candidates where holders.count < copies {
+            if await sendResult(bytes, id, to: holder) { holders.append(holder) }
+        }
+        return holders.count > before ? holders.sorted() : nil
+    }
+
+    /// Has each live holder read and verify its replica of a result.
+    ///
+    /// - Returns: the holders whose replicas are unusable. Holders that do not respond are omitted.
+    func verifyResultReplicas(
+        _ id: ResultID, _ result: DetachedResult, among members: ResultHolders
+    ) async -> [StoreHolder: CopyState] {
+        var found: [StoreHolder: CopyState] = [:]
+        let request = ScrubResultRequest(id: id, byteCount: result.byteCount, checksum: result.checksum)
+        for holder in result.holders where members.alive.contains(holder) {
+            let response = await node.rpc.call(.scrubResult, request, at: holder.name, within: Limits.scrubTimeout)
+            if case .success(let state) = response, state != .intact { found[holder] = state }
+        }
+        return found
+    }
+
+    /// Reports a bad replica to the owners of the ledgers that the task ID refers to. If the task has moved to another
+    /// ledger, the next scrub finds the bad replica.
+    private func reportBadReplica(_ id: ResultID) async {
+        guard let view = node.view else { return }
+        let owners = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }.map(\.primary.name)
+        node.scheduler.execute { [node] in
+            for owner in Set(owners).sorted().compactMap(node.nodeID) {
+                node.rpc.notify(.reportBadReplica, id, to: owner)
+            }
+        }
+    }
+
+    /// Queries the task owners whether this node must keep the given results. A result is omitted if a node that might
+    /// own its task is unreachable.
+    ///
+    /// Queries the owners of the ledgers that the task IDs refer to first, and then all owners for the tasks that were
+    /// not found.
+    func resultNeeds(of ids: [ResultID]) async -> [ResultID: ResultNeed] {
+        guard let view = node.view else { return [:] }
+        var byOwner: [NodeName: [ResultID]] = [:]
+        for id in ids {
+            let hinted = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }
+            for name in Set(hinted.map(\.primary.name)).sorted() { byOwner[name, default: []].append(id) }
+        }
+        var found: [ResultID: ResultNeed] = [:]
+        for (name, requested) in byOwner.sorted(by: { $0.key < $1.key }) {
+            for (id, need) in zip(requested, await fetchResultNeeds(of: requested, from: name) ?? [])
+            where need != .unknown {
+                found[id] = need
+            }
+        }
+        let remainder = ids.filter { found[$0] == nil }
+        // An unavailable ledger might contain the remaining tasks, so they cannot be reported as unknown.
+        guard !remainder.isEmpty, view.ledgers.allSatisfy({ $0.isAvailable(in: view) }) else { return found }
+        var allOwnersResponded = true
+        for name in Set(view.ledgers.map(\.primary.name)).sorted() {
+            guard let responses = await fetchResultNeeds(of: remainder, from: name) else {
+                allOwnersResponded = false
+                continue
+            }
+            for (id, need) in zip(remainder, responses) where need != .unknown { found[id] = need }
+        }
+        if allOwnersResponded { for id in remainder where found[id] == nil { found[id] = .unknown } }
+        return found
+    }
+
+    private func fetchResultNeeds(of ids: [ResultID], from name: NodeName) async -> [ResultNeed]? {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        guard
+            case .success(let needs) = await node.rpc.call(
+                .resultNeeds, ResultNeedsRequest(holder: me, ids: ids), at: name, within: .seconds(2)),
+            needs.count == ids.count
+        else { return nil }
+        return needs
+    }
+}
+
+/// The outcome of fetching a large result from the nodes that store it.
+enum LoadedResult: Sendable {
+    case available([UInt8])
+    /// A node that stores the result is currently unreachable.
+    case unreachable
+    /// No node has the result any more, because each replica is lost, is corrupt, or is on a node that left the cluster
+    /// long ago.
+    case lost
+}
+
+extension TaskSnapshot {
+    /// The task's result, whether it is inline or stored separately.
+    var inlineOrDetachedResult: TaskResult? { result.map { .inline($0) } ?? detached.map { .detached($0) } }
+
+    /// Marks the task's large result as lost on all of its holders.
+    mutating func markResultLost() {
+        guard let bytes = detached?.byteCount else { return }
+        detached?.holders = []
+        failure = TaskFailure(
+            type: "result_lost",
+            message:
+                "the task completed, but every disk that stored its \(bytes)-byte result was lost; submit the task "
+                + "again if you need the result", isRetryable: false)
+    }
+}
+
+extension OwnedQueue {
+    /// The members that can store large results. Nil if this node has no view.
+    var resultHolders: ResultHolders? {
+        view.map { view in
+            let members = replicaCandidates(in: view)
+            return ResultHolders(alive: members.alive.sorted(), suspect: members.suspect.sorted())
+        }
+    }
+
+    var desiredReplicaCount: Int { max(1, Int(view?.settings.copies ?? 1)) }
+
+    /// The nodes that may store a new large result, and the number of replicas that it needs.
+    var resultPlacement: (alive: [StoreHolder], copies: Int) {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        let alive = resultHolders?.alive ?? []
+        // If no node qualifies, storing the result locally is better than not storing it.
+        return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
+    }
+
+    /// Returns whether `holder` must keep each result, according to the tasks that this node owns.
+    func resultNeeds(of ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
+        guard isAuthoritative else { return ids.map { _ in .needed } }
+        let repairing = node.results.repairing
+        return ids.map { repairing.contains($0) ? .needed : owner.resultNeed(of: $0, by: holder) }
+    }
+}
+
+extension Limits {
+    /// The timeout for sending or fetching one part of a large result. It includes the disk sync after the last part.
+    static let resultPartTimeout = Duration.seconds(5)
+}

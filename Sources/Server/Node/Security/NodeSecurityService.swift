@@ -1,0 +1,103 @@
+import ApusPrimitives
+import ApusSecurity
+import ApusService
+import ApusViews
+import ApusWire
+import Synchronization
+
+/// Provides the HTTP server with the data for checking API tokens, and reports which members have which cluster keys.
+/// Tokens are stored in the cluster's settings, and change in the same way.
+struct NodeSecurityService: SecurityService {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
+
+    var tokenRules: TokenRules? { node.tokenRules }
+
+    var hasLatestSettings: Bool { node.permit.isOpen(for: node.permit.pass, at: node.scheduler.boottime) }
+
+    func upgradeBlockerForTokens() async -> UpgradeBlocker? {
+        guard let view = node.view, !view.settings.usesTokens else { return nil }
+        return await settingsService.upgradeBlocker(for: Limits.tokensFeatureLevel, in: view)
+    }
+
+    func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(host, at: node.now) }
+
+    func unauthenticatedClients() async -> UnauthenticatedClientReport {
+        let (responses, missing) = await node.rpc.callPeers(.unauthenticatedHosts, (), within: Limits.statusTimeout)
+        let hosts = Set(responses.values.joined()).union(node.tokenless.hosts(at: node.now))
+        return UnauthenticatedClientReport(hosts: hosts.sorted(), missing: missing)
+    }
+
+    func clusterKeyReport() async -> ClusterKeyReport? {
+        guard let view = node.view else { return nil }
+        let responses = await fanOut.callAllNodes(.keys, (), within: Limits.statusTimeout).responses
+        let members = view.members.map(\.id.name).sorted().map { name in
+            ClusterKeyReport.Member(
+                name: name, keys: responses[name]?.map { KeyID(rawValue: UInt32(truncatingIfNeeded: $0)).description })
+        }
+        var report = ClusterKeyReport(isRequired: view.settings.requiresClusterKey, members: members)
+        // A node that is down has left the view, but needs a valid key to come back.
+        let gone = await components.membership.members.filter {
+            view.member($0.id.name) == nil && !node.isDismissed($0.id)
+        }
+        report.absent = Set(gone.map(\.id.name)).sorted()
+        (report.mismatches, report.openAPINotice) = await node.loop.run { [node] in
+            (
+                node.authenticator.policy.mismatches(at: node.now).map { node.keyMismatchWarning(for: $0) },
+                node.unauthenticatedAPINotice
+            )
+        }
+        return report
+    }
+}
+
+/// The hosts that sent this node a request without an API token in the last hour. Thread-safe.
+final class UnauthenticatedHosts: Sendable {
+    private let seen = Mutex(
+        Table<String, Instant>(
+            "hosts_without_token", limit: Limits.unauthenticatedHosts, age: .seconds(3600), whenFull: .dropOldest))
+
+    func recordRequest(_ host: String, at now: Instant) {
+        seen.withLock { seen in
+            // Update an entry at most every 10 s, because a write costs more than a read.
+            if let last = seen.value(of: host, at: now), now - last < .seconds(10) { return }
+            seen.set(host, to: now, at: now)
+        }
+    }
+
+    func hosts(at now: Instant) -> [String] { seen.withLock { $0.unexpiredEntries(at: now).map(\.key) } }
+    func tableStats(at now: Instant) -> TableStats { seen.withLock { $0.stats(at: now) } }
+}
+
+extension Call {
+    static var unauthenticatedHosts: Call<Void, [String]> {
+        let host = Codec<String>({ $0.writeString($1) }, { try $0.readString(upTo: 255, "host") })
+        let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, "hosts")
+        return .init(.tokenless, from: .members, .none, hosts, in: \.fence) { fence, _, _ in
+            fence.node.tokenless.hosts(at: fence.node.now)
+        }
+    }
+}
+
+extension OwnedQueue {
+    /// A warning for each API token that expires soon. Short-lived tokens are omitted, because they are meant to
+    /// expire.
+    var expiringTokenWarnings: [String] {
+        let now = node.timestamp
+        return (view?.settings.tokens ?? []).compactMap { token in
+            guard let end = token.expiresAt, now < end, end - now <= Limits.tokenExpiryWarningPeriod,
+                end - token.createdAt > Limits.tokenExpiryWarningPeriod
+            else { return nil }
+            return
+                "API token \(token.name) expires at \(end.rfc3339); give its clients a new token, then revoke the old one"
+        }
+    }
+}
+
+extension Limits {
+    fileprivate static let unauthenticatedHosts = 1000
+    fileprivate static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
+}

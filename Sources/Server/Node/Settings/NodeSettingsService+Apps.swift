@@ -1,0 +1,74 @@
+import ApusPrimitives
+import ApusSchedules
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// App declarations. They are stored in the cluster's settings, so that they outlive the node that accepted them.
+extension NodeSettingsService {
+    private var scheduleService: NodeScheduleService { NodeScheduleService(node: node) }
+    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
+
+    func declareApp(_ draft: AppDraft, isDryRun: Bool) async -> AppOutcome {
+        let declaredTypes = draft.types.map(\.name)
+        let known = Set(
+            await typeService.submittableTypes(
+                including: Set(draft.schedules.flatMap(\.task.requiredTypes)).subtracting(declaredTypes))
+                + declaredTypes)
+        var schedules: [ScheduleSettings] = []
+        for schedule in draft.schedules {
+            if let type = schedule.task.requiredTypes.first(where: { !known.contains($0) && $0 != TaskSpec.backupType })
+            {
+                return .unknownTaskType(
+                    type, schedule: schedule.name, nearest: nearestName(to: type, among: known.sorted()))
+            }
+            guard schedule.task.callbackURL == nil || node.configuration.signsCallbacks else {
+                return .callbackUnsigned
+            }
+            do throws(ScheduleError) {
+                schedules.append(try scheduleService.scheduleSettings(of: schedule))
+            } catch {
+                return .unknownTimeZone(error.description, schedule: schedule.name)
+            }
+        }
+        let declaration = AppDeclaration(
+            name: draft.name, types: draft.types, queues: draft.queues, schedules: schedules)
+        let outcome = await applyAppChange(.app(declaration), to: draft.name, isDryRun: isDryRun)
+        // Declaring the types lets clients submit tasks before a worker has started. If the type limit is reached,
+        // those submissions report the error.
+        if case .applied = outcome, !isDryRun { _ = await typeService.declareTaskTypes(declaredTypes) }
+        return outcome
+    }
+
+    func deleteApp(_ name: String, isDryRun: Bool) async -> AppOutcome {
+        await applyAppChange(.deleteApp(name), to: name, isDryRun: isDryRun)
+    }
+
+    private func applyAppChange(_ operation: SettingsOperation, to app: String, isDryRun: Bool) async -> AppOutcome {
+        guard let view = node.view else {
+            return .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
+        }
+        switch view.settings.apps.isEmpty ? await upgradeBlocker(for: Limits.appsFeatureLevel, in: view) : nil {
+        case nil: break
+        case .memberTooOld(let name): return .memberTooOld(name)
+        case .unresponsive(let name):
+            return .unavailable(
+                "cannot check whether \(name) supports app declarations, because it is not responding; try again")
+        }
+        guard !isDryRun else {
+            do throws(SettingsRejection) {
+                let next = try view.settings.applying(operation, in: view.number &+ 1)
+                return .applied(AppReport(app, from: view.settings, to: next))
+            } catch {
+                return .rejected(error)
+            }
+        }
+        switch await changeSettings(operation) {
+        case .applied(let settings): return .applied(AppReport(app, from: view.settings, to: settings))
+        case .rejected(let rejection): return .rejected(rejection)
+        case .unavailable(let reason): return .unavailable(reason)
+        case .unconfirmed(let reason): return .unconfirmed(reason)
+        }
+    }
+}

@@ -1,0 +1,303 @@
+import ApusPeers
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Routes tasks with an idempotency or ordering key to the key's home node, which is the only node that may accept
+/// them.
+///
+/// If the home changes or dies, the submission is retried at the new home, which knows everything that the previous
+/// home committed. A request that got no response may have been accepted, so it is resent only if it cannot create a
+/// duplicate: either the task has an idempotency key, or it goes to the same ledger, which recognizes its ID.
+///
+/// A workflow with a key is routed in the same way, as a single unit.
+struct KeyedSubmissionRouter: Sendable {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+    private var healthService: NodeHealthService { NodeHealthService(node: node) }
+
+    /// One keyed task or workflow. This is a class because items are copied while they are sorted into batches, and
+    /// copying a `TaskSpec` retains each of its fields.
+    private final class KeyedSubmission: Sendable {
+        let position: Int
+        /// The spec of the task, or of the workflow's root task.
+        let spec: TaskSpec
+        let shard: KeyShard
+        let workflow: WorkflowDraft?
+
+        init(position: Int, spec: TaskSpec, shard: KeyShard, workflow: WorkflowDraft? = nil) {
+            self.position = position
+            self.spec = spec
+            self.shard = shard
+            self.workflow = workflow
+        }
+    }
+
+    private struct Item: Sendable {
+        let submission: KeyedSubmission
+        /// The IDs and the target ledger of the last request. Nil until the item is sent.
+        var sent: (ids: [TaskID], ledger: LedgerID)?
+        /// Whether the item may already have been accepted under the IDs in `sent`.
+        var isResend = false
+        /// Whether the item may already have been accepted, under the IDs in `sent` or under earlier ones.
+        var mayBeAccepted = false
+
+        var position: Int { submission.position }
+        var spec: TaskSpec { submission.spec }
+        var shard: KeyShard { submission.shard }
+        var workflow: WorkflowDraft? { submission.workflow }
+        /// The number of task IDs that the item needs.
+        var count: Int { (workflow?.steps.count ?? 0) + 1 }
+        var cost: Int { (workflow?.cost ?? spec.cost) + 128 }
+        var specs: [TaskSpec] { sent.flatMap { workflow?.specs(ids: $0.ids) } ?? [spec] }
+    }
+
+    private enum BatchResponse: Sendable {
+        case outcomes([SubmissionOutcome])
+        /// No task was accepted, so the batch can be resent to the same or a new home.
+        case tryAgain(String)
+        /// The batch may or may not have been accepted.
+        case unconfirmed(String)
+    }
+
+    /// Submits tasks that all have a key, and returns their outcomes in the same order.
+    func submitKeyed(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        await submitToKeyHomes(
+            specs.enumerated().compactMap { position, spec in
+                spec.homeShard.map { Item(submission: KeyedSubmission(position: position, spec: spec, shard: $0)) }
+            }
+        ).map(\.outcome)
+    }
+
+    /// Submits a workflow that has an idempotency key.
+    func submitKeyed(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
+        let root = workflow.specs(ids: Array(repeating: TaskID(high: 0, low: 0), count: workflow.steps.count + 1))[0]
+        guard let shard = root.homeShard,
+            let decided = await submitToKeyHomes(
+                [Item(submission: KeyedSubmission(position: 0, spec: root, shard: shard, workflow: workflow))]
+            ).first
+        else { return .rejected(.unavailable("the workflow could not be routed to a node; try again"), step: nil) }
+        switch decided.outcome {
+        case .rejected(let rejection): return .rejected(rejection, step: nil)
+        case .accepted(let task) where task.isRepeated && decided.ids.first != task.id: return .repeated(task.id)
+        case .accepted(let task):
+            return .accepted(
+                decided.ids.map { id in
+                    var part = task
+                    part.id = id
+                    part.isRepeated = false
+                    return part
+                })
+        }
+    }
+
+    /// Sends each item to its key's home, and retries until `Limits.keyRoutingTimeout`. Returns the outcomes ordered by
+    /// position, each with the IDs that were sent last.
+    private func submitToKeyHomes(_ items: [Item]) async -> [(outcome: SubmissionOutcome, ids: [TaskID])] {
+        let deadline = node.now + Limits.keyRoutingTimeout
+        var outcomes: [(outcome: SubmissionOutcome, ids: [TaskID])?] = Array(repeating: nil, count: items.count)
+        var waiting = items
+        func recordOutcome(_ item: Item, _ outcome: SubmissionOutcome) {
+            outcomes[item.position] = (finalOutcome(item, outcome), item.sent?.ids ?? [])
+        }
+        var reason = "the task's idempotency, ordering or deduplication key is moving to another node"
+        while !waiting.isEmpty {
+            guard let view = node.view else {
+                reason = await healthService.notReadyReason() ?? reason
+                break
+            }
+            var next: [Item] = []
+            var batches: [LedgerID: [[Item]]] = [:]
+            for (ledger, items) in batchesByLedger(waiting, view) {
+                guard view.ledger(ledger) != nil else {
+                    next += items
+                    continue
+                }
+                var sent: [Item] = []
+                let fresh = items.lazy.filter { $0.sent?.ledger != ledger }.reduce(0) { $0 + $1.count }
+                var ids = await components.queue.makeIDs(for: ledger, count: fresh)[...]
+                for var item in items {
+                    if let before = item.sent, before.ledger != ledger, item.isResend, item.spec.idempotency == nil {
+                        recordOutcome(item, .rejected(.unconfirmed(before.ids[0])))
+                        continue
+                    }
+                    if item.sent?.ledger != ledger {
+                        guard ids.count >= item.count else { continue }
+                        item.sent = (Array(ids.prefix(item.count)), ledger)
+                        ids.removeFirst(item.count)
+                        item.isResend = false
+                    }
+                    sent.append(item)
+                }
+                if !sent.isEmpty { batches[ledger, default: []].append(sent) }
+            }
+            for (sent, response) in await sendBatches(batches, view) {
+                switch response {
+                case .outcomes(let decided):
+                    for (item, outcome) in zip(sent, decided) { recordOutcome(item, outcome) }
+                case .tryAgain(let why):
+                    reason = why
+                    next += sent
+                case .unconfirmed(let why):
+                    reason = why
+                    next += sent.map { item in
+                        var item = item
+                        item.isResend = true
+                        item.mayBeAccepted = true
+                        return item
+                    }
+                }
+            }
+            // Sorting preserves the order of tasks that have the same ordering key.
+            next.sort { $0.position < $1.position }
+            waiting = next
+            guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }
+            await node.scheduler.sleep(for: Limits.keyRetryDelay)
+        }
+        for item in waiting { recordOutcome(item, .rejected(.unavailable("\(reason); try again"))) }
+        return outcomes.map { $0 ?? (.rejected(.unavailable("the task could not be routed to a node; try again")), []) }
+    }
+
+    /// Replaces a definite rejection with an indeterminate one if an earlier request for the item may have been
+    /// accepted.
+    private func finalOutcome(_ item: Item, _ outcome: SubmissionOutcome) -> SubmissionOutcome {
+        guard item.mayBeAccepted, case .rejected(let rejection) = outcome else { return outcome }
+        switch rejection {
+        case .keyConflict, .keyPending, .unconfirmed: return outcome
+        case .full, .keysFull, .queueFull, .diskFull, .unavailable, .unknownTaskType, .unknownNestedType,
+            .unknownParents,
+            .callbackUnsigned, .late, .olderMember:
+            guard item.spec.idempotency == nil, let id = item.sent?.ids.first else { return .rejected(.keyPending) }
+            return .rejected(.unconfirmed(id))
+        }
+    }
+
+    /// Groups items by the ledger of their key's shard, in batches that each fit in one message.
+    private func batchesByLedger(_ items: [Item], _ view: View) -> [(LedgerID, [Item])] {
+        var groups: [(ledger: LedgerID, items: [Item], cost: Int)] = []
+        for item in items {
+            let ledger = view.shards[Int(item.shard.rawValue)]
+            let cost = item.cost
+            if item.workflow == nil,
+                let index = groups.lastIndex(where: { $0.ledger == ledger && $0.items[0].workflow == nil }),
+                groups[index].cost + cost < Limits.keyedBatchBytes, groups[index].items.count < Limits.keyedBatchTasks
+            {
+                groups[index].items.append(item)
+                groups[index].cost += cost
+            } else {
+                groups.append((ledger, [item], cost))
+            }
+        }
+        return groups.map { ($0.ledger, $0.items) }
+    }
+
+    /// Sends all batches concurrently, except that batches with ordering keys go to each home one at a time. After such
+    /// a batch fails, the batches that follow it are not sent.
+    private func sendBatches(_ batches: [LedgerID: [[Item]]], _ view: View) async -> [(
+        sent: [Item], response: BatchResponse
+    )] {
+        await withTaskGroup(of: [([Item], BatchResponse)].self) { group in
+            for (ledger, batches) in batches.sorted(by: { $0.key < $1.key }) {
+                guard let home = view.ledger(ledger) else { continue }
+                let isOrdered = { (batch: [Item]) in batch.contains { $0.spec.orderingKey != nil } }
+                for batch in batches where !isOrdered(batch) {
+                    group.addTask { [self] in [(batch, await sendBatch(to: home, batch, view))] }
+                }
+                let ordered = batches.filter(isOrdered)
+                if !ordered.isEmpty { group.addTask { [self] in await sendBatchesInOrder(to: home, ordered, view) } }
+            }
+            return await group.reduce(into: []) { $0 += $1 }
+        }
+    }
+
+    private func sendBatchesInOrder(
+        to home: LedgerAssignment, _ batches: [[Item]], _ view: View
+    ) async -> [([Item], BatchResponse)] {
+        var responses: [([Item], BatchResponse)] = []
+        var undecided: String?
+        for batch in batches {
+            let response =
+                if let undecided { BatchResponse.tryAgain(undecided) } else { await sendBatch(to: home, batch, view) }
+            if case .tryAgain(let why) = response { undecided = why }
+            if case .unconfirmed(let why) = response { undecided = why }
+            responses.append((batch, response))
+        }
+        return responses
+    }
+
+    private func sendBatch(to home: LedgerAssignment, _ items: [Item], _ view: View) async -> BatchResponse {
+        let name = home.primary.name
+        let request = KeyedRequest(
+            home: home.id, ids: items.flatMap { $0.sent?.ids ?? [] },
+            isResend: items.flatMap { Array(repeating: $0.isResend, count: $0.count) }, specs: items.flatMap(\.specs))
+        guard name == node.name || home.isAvailable(in: view) && node.links.peers[name] != nil else {
+            return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is down")
+        }
+        let reply: KeyedReply
+        switch await node.rpc.call(.submitKeyed, request, at: name, within: Limits.keyRequestTimeout) {
+        case .success(let response): reply = response
+        case .failure(let error):
+            let reason =
+                "cannot reach \(name), which owns the task's idempotency, ordering or deduplication key (\(error.explanation))"
+            return error.mayHaveArrived ? .unconfirmed(reason) : .tryAgain(reason)
+        }
+        switch reply {
+        case .decided(let decisions, let holders) where decisions.count == items.count:
+            return .outcomes(zip(items, decisions).map { submissionOutcome(of: $1, for: $0.spec, name, holders, view) })
+        case .decided:
+            return .unconfirmed(
+                "\(name), which owns the task's idempotency, ordering or deduplication key, could not confirm the submission"
+            )
+        case .notHome, .moving:
+            return .tryAgain("the task's idempotency, ordering or deduplication key is moving to another node")
+        case .unavailable:
+            return .tryAgain(
+                "\(name), which owns the task's idempotency, ordering or deduplication key, is not accepting tasks right now"
+            )
+        case .full(let seconds):
+            return .outcomes(items.map { _ in .rejected(.full(retryAfter: Self.clampedRetryAfter(seconds))) })
+        case .keysFull(let seconds):
+            return .outcomes(items.map { _ in .rejected(.keysFull(name, retryAfter: Self.clampedRetryAfter(seconds))) })
+        case .diskFull(let directory):
+            return .outcomes(items.map { _ in .rejected(.diskFull([FullDisk(node: name, directory: directory)])) })
+        }
+    }
+
+    private static func clampedRetryAfter(_ seconds: UInt32) -> Int {
+        Int(min(max(seconds, 1), UInt32(Limits.retryAfterSeconds)))
+    }
+
+    private func submissionOutcome(
+        of decision: KeyedDecision, for spec: TaskSpec, _ home: NodeName, _ holders: [NodeName], _ view: View
+    ) -> SubmissionOutcome {
+        let copies = Int(view.settings.copies)
+        switch decision {
+        case .conflict(let id): return .rejected(.keyConflict(id))
+        case .unknown(let id): return .rejected(.unconfirmed(id))
+        case .queueFull: return .rejected(.queueFull(spec.queue, in: node.settings))
+        case .late: return .rejected(.late)
+        case .accepted(let id), .repeated(let id), .coalesced(let id):
+            var task = AcceptedTask(
+                id: id, status: decision == .repeated(id) ? .pending : spec.initialStatus, owner: home,
+                durability: copies <= 1 ? .local : holders.count >= copies ? .replicated : .degraded,
+                holders: holders, createdAt: id.createdAt, isRepeated: decision == .repeated(id))
+            task.isCoalesced = decision == .coalesced(id)
+            return .accepted(task)
+        }
+    }
+}
+
+extension Limits {
+    /// How long a keyed submission keeps retrying to reach the key's home.
+    static let keyRoutingTimeout = Duration.seconds(5)
+    /// The timeout of one request to a key's home.
+    static let keyRequestTimeout = Duration.seconds(2)
+    /// The delay between two attempts to reach a key's home.
+    static let keyRetryDelay = Duration.milliseconds(50)
+    /// The maximum number of tasks in one request to a key's home, which processes them in a single step.
+    static let keyedBatchTasks = 500
+    static let keyedBatchBytes = 2 << 20
+}

@@ -1,0 +1,197 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// The entry point for tasks and workflows that clients submit over HTTP.
+///
+/// A submission is validated first: its types must be known and its dependencies must exist. A task with an
+/// idempotency, ordering or deduplication key then goes to the key's home node (`KeyedSubmissionRouter`). Any other
+/// task is offered to this node's queue, and is forwarded to a peer if the queue cannot accept it
+/// (`SubmissionForwarder`).
+struct NodeSubmissionService: SubmissionService {
+    let node: NodeContext
+    let fullDisks: FullDiskCache
+
+    private var components: NodeComponents { node.components }
+    private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
+    private var forwarder: SubmissionForwarder { SubmissionForwarder(node: node, fullDisks: fullDisks) }
+    private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node) }
+    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
+    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
+
+    var signsCallbacks: Bool { node.configuration.signsCallbacks }
+
+    func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        let outcomes = await validateAndSubmit(specs)
+        for case .rejected(let rejection) in outcomes { node.meters.countRejection(rejection) }
+        return outcomes
+    }
+
+    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
+        let submission = await validateAndSubmit(workflow)
+        switch submission {
+        case .rejected(let rejection, _): node.meters.countRejection(rejection, count: workflow.steps.count)
+        case .unknownTaskTypes: node.meters.countRejection(.invalid, count: workflow.steps.count)
+        case .accepted, .repeated: break
+        }
+        return submission
+    }
+
+    private func validateAndSubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        if specs.allSatisfy(needsNoLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
+        if specs.contains(where: \.needsNewFeatureLevel), let rejection = await settingsService.raiseFeatureLevel() {
+            let others = await validateAndSubmit(specs.filter { !$0.needsNewFeatureLevel })
+            let rejected = specs.filter(\.needsNewFeatureLevel).map { _ in SubmissionOutcome.rejected(rejection) }
+            return mergeOutcomes(rejected, others, isFirst: specs.map(\.needsNewFeatureLevel))
+        }
+        var specs = specs
+        let required = specs.map(\.requiredTypes)
+        let wanted = Set(required.joined())
+        let known = await typeService.submittableTypes(including: wanted)
+        let unknown = wanted.subtracting(known).map { ($0, nearestName(to: $0, among: known)) }
+        let nearest = Dictionary(uniqueKeysWithValues: unknown)
+        let validationFailures = zip(specs, required).map { spec, types -> SubmissionRejection? in
+            if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
+            for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
+            // Webhooks are never sent unsigned.
+            return spec.callbackURL != nil && !node.configuration.signsCallbacks ? .callbackUnsigned : nil
+        }
+        let parents = await dependencyResolver.resolveDependencies(of: &specs) { validationFailures[$0] == nil }
+        let rejections = validationFailures.enumerated().map { position, failure in failure ?? parents[position] }
+        let valid = zip(specs, rejections).filter { $0.1 == nil }.map(\.0)
+        return mergeOutcomes(
+            valid.isEmpty ? [] : await acceptOrForward(valid), rejections.compactMap { $0.map { .rejected($0) } },
+            isFirst: rejections.map { $0 == nil })
+    }
+
+    /// Returns whether a task can be accepted without looking up types or dependencies, which is true of most tasks.
+    private func needsNoLookup(_ spec: TaskSpec) -> Bool {
+        spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
+            && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
+            && (components.slots.serves(spec.type) || node.capabilities.taskTypesOfWorkers.contains(spec.type))
+    }
+
+    /// Interleaves the outcomes of two parts of a submission to restore the original order.
+    private func mergeOutcomes(
+        _ first: [SubmissionOutcome], _ second: [SubmissionOutcome], isFirst: [Bool]
+    ) -> [SubmissionOutcome] {
+        var (first, second) = (first[...], second[...])
+        return isFirst.map { isFirst in
+            (isFirst ? first.popFirst() : second.popFirst())
+                ?? .rejected(.unavailable("the task could not be routed to a node; try again"))
+        }
+    }
+
+    /// Accepts validated tasks on this node, and forwards those that it cannot accept to other nodes.
+    private func acceptOrForward(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        if specs.contains(where: { $0.homeShard != nil }) { return await submitMixedBatch(specs) }
+        switch await components.queue.submit(specs) {
+        case .success(let tasks): return tasks.map(SubmissionOutcome.accepted)
+        case .failure(.unconfirmed(let ids)): return ids.map { .rejected(.unconfirmed($0)) }
+        case .failure(.full): return await submitUpToCapacity(specs)
+        case .failure(.queueFull(let queue, let localCapacity)):
+            return await submitForwardingOverflow(specs, localCapacity: localCapacity, in: queue)
+        case .failure(.diskFull):
+            return await forwarder.forwardSubmission(
+                specs, after: .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)]))
+        case .failure(.notAnOwner):
+            return await forwarder.forwardSubmission(specs, after: await notAcceptingRejection())
+        }
+    }
+
+    private func notAcceptingRejection() async -> SubmissionRejection {
+        .unavailable(await components.queue.notAcceptingReason)
+    }
+
+    /// Accepts as many leading tasks as this node has capacity for, and forwards the remainder.
+    private func submitUpToCapacity(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        let count = await components.queue.capacity(for: specs)
+        guard count > 0, count < specs.count else {
+            return await forwarder.forwardSubmission(
+                specs, after: .full(retryAfter: await components.queue.retryAfter(specs)))
+        }
+        let first = await validateAndSubmit(Array(specs.prefix(count)))
+        let remainder = Array(specs.dropFirst(count))
+        return first
+            + (await forwarder.forwardSubmission(
+                remainder, after: .full(retryAfter: await components.queue.retryAfter(remainder))))
+    }
+
+    private func submitMixedBatch(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        let keyed = specs.filter { $0.homeShard != nil }
+        if keyed.count == specs.count { return await keyRouter.submitKeyed(specs) }
+        async let keyedOutcomes = keyRouter.submitKeyed(keyed)
+        let others = await acceptOrForward(specs.filter { $0.homeShard == nil })
+        return mergeOutcomes(await keyedOutcomes, others, isFirst: specs.map { $0.homeShard != nil })
+    }
+
+    /// Accepts up to `localCapacity` tasks of `queue` on this node, and forwards the remainder to nodes that have their
+    /// own share of the queue's limit.
+    private func submitForwardingOverflow(_ specs: [TaskSpec], localCapacity: Int, in queue: String) async
+        -> [SubmissionOutcome]
+    {
+        var taken = 0
+        let isOverflow = specs.map { spec in
+            guard spec.queue == queue else { return false }
+            taken += 1
+            return taken > localCapacity
+        }
+        let localSpecs = zip(specs, isOverflow).filter { !$0.1 }.map(\.0)
+        let others = zip(specs, isOverflow).filter(\.1).map(\.0)
+        // A concurrent submission may have used the capacity. The recursion still terminates, because the capacity is
+        // then smaller.
+        let localOutcomes = localSpecs.isEmpty ? [] : await validateAndSubmit(localSpecs)
+        return mergeOutcomes(
+            await forwarder.forwardSubmission(others, after: .queueFull(queue, in: node.settings)), localOutcomes,
+            isFirst: isOverflow)
+    }
+
+    /// Validates a workflow and stores all of it in one ledger: this node's ledger, or that of the first peer that has
+    /// capacity.
+    private func validateAndSubmit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
+        let known = await typeService.submittableTypes(including: workflow.taskTypes)
+        let unknown = workflow.taskTypes.subtracting(known).sorted()
+        if let first = unknown.first {
+            return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
+        }
+        if workflow.hasCallbacks, !node.configuration.signsCallbacks { return .rejected(.callbackUnsigned, step: nil) }
+        if workflow.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
+            return .rejected(rejection, step: nil)
+        }
+        var workflow = workflow
+        if let (step, rejection) = await dependencyResolver.resolveDependencies(of: &workflow) {
+            return .rejected(rejection, step: step)
+        }
+        if workflow.idempotency != nil { return await keyRouter.submitKeyed(workflow) }
+        let reason: SubmissionRejection
+        switch await components.queue.submit(workflow) {
+        case .success(let tasks): return .accepted(tasks)
+        case .failure(.unconfirmed(let ids)): return .rejected(.unconfirmed(ids[0]), step: nil)
+        case .failure(.full): reason = .full(retryAfter: await components.queue.retryAfter(workflow.steps.map(\.spec)))
+        case .failure(.queueFull(let queue, _)): reason = .queueFull(queue, in: node.settings)
+        case .failure(.diskFull):
+            reason = .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)])
+        case .failure(.notAnOwner): reason = await notAcceptingRejection()
+        }
+        let outcomes = await forwarder.forwardBatch(workflow.steps.count + 1, isAtomic: true, after: reason) {
+            workflow.specs(ids: $1)
+        }
+        var accepted: [AcceptedTask] = []
+        for outcome in outcomes {
+            switch outcome {
+            case .accepted(let task): accepted.append(task)
+            case .rejected(let rejection): return .rejected(rejection, step: nil)
+            }
+        }
+        return .accepted(accepted)
+    }
+}
+
+extension SubmissionRejection {
+    /// Returns the rejection for a full queue, with the queue's limits from `settings`.
+    static func queueFull(_ queue: String, in settings: ClusterSettings?) -> SubmissionRejection {
+        let limits = settings?.queue(queue)
+        return .queueFull(queue, limit: QueueBounds(length: limits?.maxLength, bytes: limits?.maxBytes), retryAfter: 1)
+    }
+}

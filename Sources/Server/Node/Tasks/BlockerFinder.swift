@@ -1,0 +1,213 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWire
+
+/// Finds the tasks and signals that block a task. A failed lookup only makes the explanation less specific.
+struct BlockerFinder: Sendable {
+    let node: NodeContext
+
+    private var finder: TaskFinder { TaskFinder(node: node) }
+    private var taskService: NodeTaskService { NodeTaskService(node: node) }
+    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
+    private var workflowService: NodeWorkflowService { NodeWorkflowService(node: node) }
+
+    func explainOrder(_ inspection: TaskInspection, behind count: Int, at owner: NodeName) async -> Explanation {
+        // After a failover, the first task can stay blocked until the new owner has scanned it.
+        guard count > 0 else {
+            return Explanation(
+                reason: .order, detail: "No earlier task is ahead of this one, so it will be unblocked shortly.",
+                ahead: 0)
+        }
+        let spec = inspection.record.spec
+        var scope = "with ordering key \"\(spec.orderingKey ?? "")\""
+        if let unique = spec.unique {
+            scope = spec.isSignal ? "for signal \"\(unique.key)\"" : "with deduplication key \"\(unique.key)\""
+        }
+        if let firing = spec.firing { scope = "of schedule \"\(firing.schedule)\"" }
+        let start = "Waiting for \(MessageText.count(count, "earlier task")) \(scope)"
+        var explanation = Explanation(reason: .order, detail: start + ".")
+        var headID = inspection.head
+        if headID == nil { headID = await searchForHead(of: spec, at: owner) }
+        if let headID {
+            var head = Blocker(.task, id: headID)
+            if let found = await finder.inspectTask(headID, at: owner) {
+                let task = makeSnapshot(of: found.record, owner: owner)
+                head = makeBlocker(for: task, waiting: await waitReasons.waitReason(found.cause, of: task))
+            }
+            explanation = Explanation(
+                reason: .order, .init(start + (count == 1 ? ":" : ", starting with"), total: 1), blockers: [head])
+        }
+        explanation.ahead = count
+        return explanation
+    }
+
+    /// An owner of version 1.2 does not report the first task of an ordering key, so its task list is searched instead.
+    private func searchForHead(of spec: TaskSpec, at owner: NodeName) async -> TaskID? {
+        guard await node.rpc.peerSupports(owner) else { return nil }
+        // The head is usually the key's only task that is not blocked, so the long list of blocked tasks comes last.
+        let passes: [Set<TaskStatus>] = [[.scheduled, .pending, .processing], [.blocked]]
+        for statuses in passes {
+            var request = ListRequest(TaskQuery(statuses: statuses), limit: Limits.pageTasks)
+            request.text = spec.orderingKey
+            for _ in 0..<Limits.headSearchPages {
+                let reply = await node.rpc.call(.list, request, at: owner, within: .seconds(2))
+                guard let page = node.valueOrLog(reply, at: .request, TaskExplainer.incompleteExplanation) else {
+                    return nil
+                }
+                let head = page.tasks.first { task in
+                    !task.isBlockedByOrderingKey
+                        && ExactText(task.spec.orderingKey ?? "") == ExactText(spec.orderingKey ?? "")
+                }
+                if let head { return head.id }
+                guard page.stoppedAt != nil || page.tasks.count == Limits.pageTasks else { break }
+                request.before = page.stoppedAt ?? page.tasks.last?.id
+            }
+        }
+        return nil
+    }
+
+    func explainDependencies(of record: TaskRecord, _ task: TaskSnapshot) async -> Explanation {
+        let awaited = task.unfinishedDependencies
+        guard awaited.isEmpty else {
+            let blockers = await concurrentMap(Array(awaited.prefix(Limits.blockers))) { [self] known in
+                known.kind == .signal ? known : await resolveBlocker(known)
+            }
+            let completed = task.parents.count { $0?.end == .completed }
+            var needed = task.spec.dependencies.needed.map { Int($0) - completed } ?? awaited.count
+            if record.isSuspended { needed = record.awaitsAny ? 1 : awaited.count }
+            var start = "Waiting for"
+            if needed > 1, needed < awaited.count { start += " \(needed) of these \(awaited.count) dependencies:" }
+            let sentence = Explanation.BlockerSentence(
+                start, total: awaited.count, conjunction: needed == 1 ? "or" : "and")
+            return Explanation(reason: .dependencies, sentence, blockers: blockers)
+        }
+        if task.spec.isSignal {
+            let signal = Blocker(.signal, id: task.id, name: task.spec.unique?.key)
+            var explanation = Explanation(reason: .dependencies, detail: "Waiting for \(signal.text) to be sent.")
+            explanation.blockers = [signal]
+            return explanation
+        }
+        if task.spec.isWorkflow {
+            let steps = await blockingSteps(of: task)
+            if !steps.isEmpty {
+                return Explanation(reason: .dependencies, .init("Waiting for", total: steps.count), blockers: steps)
+            }
+        } else if record.awaitsGroup, let group = task.spec.join?.group {
+            let steps = await unfinishedSteps(in: group, of: task.spec.workflow?.workflow)
+            if !steps.isEmpty {
+                let start = "Waiting for the steps of group \"\(group)\", including"
+                let sentence = Explanation.BlockerSentence(start, total: min(steps.count, 3))
+                return Explanation(reason: .dependencies, sentence, blockers: steps)
+            }
+        } else if task.spec.isExternalWait, !task.spec.isGate {
+            return Explanation(
+                reason: .dependencies,
+                detail: "Waiting for approval. Run `apus approve \(task.id)` or `apus reject \(task.id)`.")
+        }
+        return Explanation(reason: .dependencies, detail: "Waiting for \(record.blockerDescription).")
+    }
+
+    /// Returns the steps that block a workflow, most serious first.
+    private func blockingSteps(of workflow: TaskSnapshot) async -> [Blocker] {
+        let workflowBlockers = await workflowService.workflowProgress(of: [workflow])[workflow.id]?.blockers ?? []
+        return await concurrentMap(Array(workflowBlockers.prefix(Limits.blockers))) { [self] workflowBlocker in
+            var step = await resolveBlocker(Blocker(.task, id: workflowBlocker.task))
+            // The workflow's owner knows why a ready step has not started.
+            if step.status == .pending, workflowBlocker.reason != .retrying { step.activity = workflowBlocker.text }
+            return step
+        }
+    }
+
+    private func unfinishedSteps(in group: String, of workflow: TaskID?) async -> [Blocker] {
+        var query = TaskQuery(statuses: [.scheduled, .blocked, .pending, .processing])
+        (query.workflow, query.limit, query.scanLimit) = (workflow, Limits.pageTasks, Limits.searchScanLimit)
+        return await taskService.tasks(matching: query).tasks.filter { $0.spec.group == group }.suffix(Limits.blockers)
+            .reversed()
+            .map {
+                makeBlocker(for: $0, waiting: $0.waiting)
+            }
+    }
+
+    private func resolveBlocker(_ known: Blocker) async -> Blocker {
+        guard let id = known.id, case .found(let task) = await finder.findTask(id, wait: .zero) else { return known }
+        return makeBlocker(for: task)
+    }
+
+    func makeSnapshot(of record: TaskRecord, owner: NodeName?) -> TaskSnapshot {
+        TaskSnapshot(record, owner: owner ?? node.name, in: node.view, at: node.now, timestamp: node.timestamp)
+    }
+
+    /// Describes `task` as a blocker of another task.
+    ///
+    /// - Parameter waiting: why the task has not started, if it is pending and the reason is known.
+    func makeBlocker(for task: TaskSnapshot, waiting: WaitReason? = nil) -> Blocker {
+        let spec = task.spec
+        var blocker = Blocker(spec.isSignal ? .signal : .task, id: task.id)
+        blocker.name = spec.isSignal ? spec.unique?.key : spec.workflow?.isStep == true ? spec.workflow?.ref : nil
+        (blocker.taskType, blocker.queue, blocker.status) = (spec.type, spec.queue, task.status)
+        blocker.error = task.failure
+        blocker.runAt = task.status == .scheduled ? task.dueAt : nil
+        switch task.status {
+        case .processing: blocker.activity = "running"
+        case .pending: blocker.activity = waiting?.displayName ?? "pending"
+        case .scheduled:
+            blocker.activity =
+                (task.failure == nil ? "starting " : "retrying ")
+                + MessageText.timeUntil(task.dueAt, from: node.timestamp)
+        case .blocked:
+            let awaited = task.unfinishedDependencies
+            if let signal = awaited.first(where: { $0.kind == .signal }) {
+                blocker.activity = "waiting for \(signal.text)"
+            } else if !spec.isExternalWait || spec.isGate || !awaited.isEmpty {
+                blocker.activity = spec.isWorkflow ? "running" : "waiting for other tasks"
+            }
+        case .completed, .failed, .cancelled, .expired: blocker.activity = task.status.name
+        }
+        return blocker
+    }
+}
+
+extension TaskSnapshot {
+    /// The tasks and signals that this task still waits for, with only the facts that its own record has.
+    fileprivate var unfinishedDependencies: [Blocker] {
+        var open: [(id: TaskID, signal: String?)] = awaited.filter(\.isOpen).map { ($0.id, $0.signal) }
+        if open.isEmpty {
+            for (id, outcome) in zip(spec.dependencies.parents, parents) where outcome == nil {
+                open.append((id, spec.signalParents.first { $0.task == id }?.name))
+            }
+        }
+        return open.map { Blocker($0.signal == nil ? .task : .signal, id: $0.id, name: $0.signal) }
+    }
+}
+
+extension TaskRecord {
+    /// The names of the signals among the dependencies that have not been sent.
+    var unsentSignals: [String] {
+        let open = pendingParents
+        return spec.signalParents.filter { open.contains($0.task) }.map(\.name)
+    }
+
+    /// A noun phrase that describes what a blocked task waits for, built without looking up other tasks.
+    var blockerDescription: String {
+        let open = pendingParents
+        if isSuspended {
+            let names = awaited.filter(\.isOpen).map { $0.signal.map { "signal \"\($0)\"" } ?? "task \($0.id)" }
+            return names.count > 3
+                ? "\(names.count) tasks and signals" : MessageText.list(names, conjunction: awaitsAny ? "or" : "and")
+        }
+        if let signal = unsentSignals.first {
+            return "signal \"\(signal)\"" + (open.count > 1 ? " and \(open.count - 1) more" : "")
+        }
+        if !open.isEmpty { return MessageText.count(open.count, "task") }
+        if spec.isWorkflow { return "the workflow's steps to finish" }
+        if awaitsGroup { return "the steps of group \"\(spec.join?.group ?? "")\"" }
+        if spec.isGate { return "the last part of the workflow to be submitted" }
+        guard spec.isExternalWait else { return "other tasks" }
+        return spec.unique.map { "signal \"\($0.key)\"" } ?? "approval"
+    }
+}
+
+extension Limits {
+    fileprivate static let headSearchPages = 5
+}

@@ -1,0 +1,148 @@
+import ApusPeers
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Cancellations and changes, which this node forwards to the owners of the tasks, and the histories of tasks.
+extension NodeTaskService {
+    private var explainer: TaskExplainer { TaskExplainer(node: node) }
+    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
+
+    func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
+        let task = try await finder.findTask(id, wait: .zero).get()
+        guard !task.status.isFinal else { return .finished(task) }
+        let owner = task.owner ?? node.name
+        guard case .success(let reply) = await node.rpc.call(.cancel, id, at: owner, within: .seconds(5)) else {
+            throw .unavailable("the task's owner, \(owner), did not respond; the task may have been cancelled")
+        }
+        guard let record = reply.record else { throw .unavailable("the task is moving to another node; try again") }
+        let snapshot = TaskSnapshot(
+            record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
+        switch reply.decision {
+        case .cancelled: return .cancelled(snapshot)
+        case .requested: return .requested(snapshot)
+        case .finished: return .finished(snapshot)
+        case .unknown: throw .unknown
+        }
+    }
+
+    func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
+        if case .retryWithPayloads = change, await settingsService.raiseFeatureLevel() != nil {
+            throw .unavailable("not all nodes have confirmed that they can retry workflows; try again")
+        }
+        let task = try await finder.findTask(id, wait: .zero).get()
+        let owner = task.owner ?? node.name
+        if let payloads = change.newPayloads, let part = task.spec.workflow, part.isStep, !task.spec.isSubscriptionTask,
+            task.status.isFinal, task.status != .completed
+        {
+            if let reason = await settingsService.enableWorkflowRetries() { throw .unavailable(reason) }
+            // An owner that runs Apus 1.2 would retry the step alone, so try to retry the whole workflow first.
+            if await settingsService.hasLowerFeatureLevel(owner, than: Limits.retryRulesFeatureLevel),
+                case .applied = try await applyChange(
+                    .retryWithPayloads(payloads.map { NewPayload(ref: part.ref, payload: $0.payload) }),
+                    to: part.workflow)
+            {
+                return .applied(try await finder.findTask(id, wait: .zero).get())
+            }
+        }
+        switch await node.rpc.call(
+            .changeTask, TaskChangeRequest(task: id, change: change), at: owner, within: .seconds(5))
+        {
+        case .success(let reply):
+            let view = node.view
+            let snapshot = reply.record.map {
+                TaskSnapshot($0, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
+            }
+            switch reply.decision {
+            case .done where snapshot != nil || change == .purge: return .applied(change == .purge ? nil : snapshot)
+            // Retrying the workflow removed this step, because the step that had added it was undone.
+            case .done where task.spec.addedBy != nil && change.newPayloads != nil: return .applied(task)
+            case .done, .unsettled:
+                throw .unavailable(
+                    "\(owner) has not confirmed the change; check the task, and try again if it is unchanged")
+            // The lookup just found the task on this owner, so the task must be moving.
+            case .unknown: throw .unavailable("the task is moving to another node; try again")
+            case .running, .ended, .notEnded, .completed, .notDeadLetter, .wouldExpire, .full, .inWorkflow,
+                .notExternallyCompletable,
+                .dependenciesPending, .notRetryable, .noSuchFailedStep, .compensated, .superseded, .storageFull:
+                return .rejected(reply.decision, snapshot)
+            }
+        case .failure(let error) where error.mayHaveArrived:
+            throw .unconfirmed("the task's owner, \(owner), did not respond in time; the change may have been applied")
+        case .failure(let error):
+            throw .unavailable("cannot reach the task's owner, \(owner) (\(error.explanation)); nothing was changed")
+        }
+    }
+
+    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome {
+        let (filter, uncertainNodes) = await waitReasons.listRequest(query, limit: 0)
+        // These nodes did not report which types they serve, so the filter cannot be evaluated.
+        guard uncertainNodes.isEmpty else {
+            return CancelAllOutcome(cancelled: 0, requested: 0, next: nil, missing: uncertainNodes)
+        }
+        let request = CancelAllRequest(isDryRun: isDryRun, filter: filter)
+        let (responses, missing) = await fanOut.broadcastChange(
+            .cancelAll, request, featureLevel: filter.requiredFeatureLevel, isCommitted: \.isCommitted)
+        return CancelAllOutcome(
+            cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },
+            requested: responses.reduce(0) { $0 + Int(clamping: $1.requested) },
+            // Resume from the newest cursor. Older tasks that other owners have already cancelled are not counted
+            // again.
+            next: responses.compactMap(\.stoppedAt).max(), missing: missing)
+    }
+
+    func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis {
+        let (inspection, _, owner) = try await finder.queryOwner(of: id) { await finder.inspectTask(id, at: $1) }
+        let record = inspection.record
+        let snapshot = TaskSnapshot(
+            record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
+        var explanation = await explainer.explainTask(inspection, snapshot, owner)
+        explanation.waiting = await waitReasons.waitReason(inspection.cause, of: snapshot)
+        return TaskDiagnosis(
+            task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
+            truncatedCount: Int(record.history.truncatedCount), explanation: explanation)
+    }
+
+    /// Reconstructs a task's earlier state. The history comes from the owner, and the immutable fields and the result
+    /// come from the current snapshot.
+    func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup {
+        let (inspection, present, _) = try await finder.queryOwner(of: id) { await finder.inspectTask(id, at: $1) }
+        let (now, wallClock) = (node.now, node.timestamp.milliseconds)
+        let historicalState = inspection.record.state(at: time) {
+            Timestamp(milliseconds: wallClock + ($0 - now).milliseconds)
+        }
+        switch historicalState {
+        case .found(let state): return .found(present.as(state))
+        case .notAccepted: return .notAccepted(at: id.createdAt)
+        case .notRetained(let since): return .notRetained(since: since)
+        }
+    }
+}
+
+extension TaskChange {
+    /// Nil unless this is a retry.
+    fileprivate var newPayloads: [NewPayload]? {
+        switch self {
+        case .retry: []
+        case .retryWithPayloads(let payloads): payloads
+        case .change, .purge, .completeExternally: nil
+        }
+    }
+}
+
+extension TaskSnapshot {
+    /// Returns this snapshot as it was in an earlier state.
+    fileprivate func `as`(_ state: HistoricalTaskState) -> TaskSnapshot {
+        let isLast = state.status == status && state.run == run && state.finishedAt == finishedAt
+        var earlier = TaskSnapshot(
+            id: id, spec: spec, status: state.status, owner: nil, attempt: state.attempt, run: state.run,
+            interruptions: state.interruptions, worker: state.worker, createdAt: createdAt,
+            startedAt: state.startedAt, finishedAt: state.finishedAt, dueAt: state.due,
+            result: isLast ? result : nil, failure: state.failure, isCancelRequested: state.isCancelRequested,
+            duplicatesDiscarded: isLast ? duplicatesDiscarded : 0)
+        earlier.spec.priority = state.priority
+        return earlier
+    }
+}

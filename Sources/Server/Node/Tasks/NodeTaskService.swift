@@ -1,0 +1,139 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Looks up, lists, diagnoses and changes tasks anywhere in the cluster. A request about one task goes to the task's
+/// owner (`TaskFinder`), and a request about many tasks goes to all nodes (`ClusterFanOut`).
+struct NodeTaskService: TaskService {
+    let node: NodeContext
+
+    var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+    var finder: TaskFinder { TaskFinder(node: node) }
+    var largeResults: LargeResultClient { LargeResultClient(node: node) }
+    var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
+
+    func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
+        await largeResults.attachingResult(pollTask(id, wait: wait), hasCapacity)
+    }
+
+    private func pollTask(_ id: TaskID, wait: Duration?) async -> TaskLookup {
+        let deadline = node.now + (wait ?? .zero)
+        while true {
+            let startedAt = node.now
+            let remainder = max(deadline - startedAt, .zero)
+            // Wait in slices, so that a request ends soon after the client disconnects or the server stops.
+            let response = await finder.findTask(id, wait: min(remainder, Limits.longPollSlice))
+            if node.now >= deadline || Task.isCancelled { return response }
+            switch response {
+            case .found(let snapshot) where snapshot.status.isFinal: return response
+            case .archived, .expired: return response
+            // If the ID's timestamp is far in the past or in the future, the task is not merely changing owners.
+            case .unknown where abs(id.createdAt.milliseconds - node.timestamp.milliseconds) > 60_000: return response
+            case .found, .unknown, .unavailable: break
+            }
+            let pause = Limits.lookupRetryDelay - (node.now - startedAt)
+            // A cancellation during this sleep is detected in the next iteration.
+            if pause > .zero { await node.scheduler.sleep(for: min(pause, remainder)) }
+        }
+    }
+
+    /// Returns the full result of a task for a handler that has waited for it. Returns nil if the result has expired or
+    /// is unavailable.
+    func result(of id: TaskID) async -> [UInt8]? {
+        switch await task(id, wait: nil) {
+        case .found(let task): task.result
+        case .archived(let document): ArchivedTask(document)?.result
+        case .unknown, .expired, .unavailable: nil
+        }
+    }
+
+    private typealias ListedTask = (record: TaskRecord, owner: NodeName, waiting: WaitReason?)
+
+    /// Merges the nodes' task lists. A task that changed owners may be listed twice, in which case the more advanced
+    /// record wins.
+    private static func deduplicatedTasks(in responses: [NodeName: ListReply]) -> [ListedTask] {
+        var tasksByID: [TaskID: ListedTask] = [:]
+        for (name, reply) in responses.sorted(by: { $0.key < $1.key }) {
+            for (index, record) in reply.tasks.enumerated() {
+                if let known = tasksByID[record.id], progressRank(of: known.record) >= progressRank(of: record) {
+                    continue
+                }
+                tasksByID[record.id] = (record, name, index < reply.reasons.count ? reply.reasons[index] : nil)
+            }
+        }
+        return Array(tasksByID.values)
+    }
+
+    func tasks(matching query: TaskQuery) async -> TaskPage {
+        // Request one extra task to detect whether there is another page.
+        let request = await waitReasons.listRequest(query, limit: query.limit + 1).request
+        let (responses, missing) = await fanOut.queryAllLedgers(
+            .list, request, within: .seconds(2), featureLevel: request.requiredFeatureLevel)
+        // Drop tasks older than the newest point at which an owner stopped scanning, because that owner's older tasks
+        // are unknown.
+        let end = responses.values.compactMap(\.stoppedAt).max()
+        let found = Self.deduplicatedTasks(in: responses)
+            .filter { found in end.map { $0 <= found.record.id } ?? true }.sorted { $0.record.id > $1.record.id }
+        let page = found.prefix(query.limit)
+        let view = node.view
+        var tasks = page.map { listed in
+            var task = TaskSnapshot(
+                listed.record, owner: listed.owner, in: view, at: node.now, timestamp: node.timestamp)
+            task.waiting = listed.waiting
+            return task
+        }
+        await waitReasons.markUnserved(&tasks)
+        return TaskPage(
+            tasks: tasks,
+            next: found.count > query.limit ? page.last?.record.id : end,
+            searchedUntil: found.count < query.limit ? end : nil, missing: missing)
+    }
+}
+
+/// Returns a value that never decreases over a task's lifetime, used to pick the newer of two records.
+private func progressRank(of record: TaskRecord) -> (UInt32, Int, UInt32) {
+    (record.run, record.status.isFinal ? 1 : 0, record.attempts)
+}
+
+extension ListRequest {
+    /// The feature level that a node needs to understand all of the request's filters.
+    var requiredFeatureLevel: UInt64 {
+        if endedSince != nil || endedBefore != nil { return Limits.alertsFeatureLevel }
+        let isNew =
+            text != nil || !ids.isEmpty || waiting != nil || workflow != nil || group != nil || listsMessages != nil
+        return isNew ? Limits.historyFeatureLevel : 0
+    }
+
+    init(_ query: TaskQuery, limit: Int) {
+        var statuses: UInt8 = 0
+        for status in query.statuses { statuses |= 1 << status.rawValue }
+        self.init(
+            statuses: statuses, queue: query.queue, taskType: query.taskType, age: query.age, error: query.error,
+            before: query.before, limit: UInt32(clamping: limit), listsWorkflows: query.listsWorkflows,
+            schedule: query.schedule)
+        labels = query.labels
+        since = query.since
+        text = query.text
+        readsPayloads = query.searchesPayloads
+        ids = query.ids
+        waiting = query.waiting
+        workflow = query.workflow
+        group = query.group
+        endedSince = query.endedSince
+        endedBefore = query.endedBefore
+        listsMessages = query.listsMessages
+        budget = query.scanLimit.map { UInt32(clamping: $0) }
+    }
+}
+
+extension Limits {
+    /// The longest time for which one request of a long poll waits at the owner.
+    static let longPollSlice = Duration.seconds(1)
+    /// The delay between two lookups of a task that was not found.
+    static let lookupRetryDelay = Duration.milliseconds(50)
+    /// How long a request keeps retrying while the task's owner is unreachable or changing.
+    static let ownerRetryTimeout = Duration.seconds(2)
+    static let ownerRetryDelay = Duration.milliseconds(20)
+}

@@ -1,0 +1,258 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Explains why a task is not running. The owner reports the cause; the node that serves the request adds what only the whole
+/// cluster knows, such as the state of dependencies and workers.
+struct TaskExplainer: Sendable {
+    let node: NodeContext
+
+    private var blockerFinder: BlockerFinder { BlockerFinder(node: node) }
+    private var components: NodeComponents { node.components }
+    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+    private var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: node) }
+
+    func explainTask(_ inspection: TaskInspection, _ task: TaskSnapshot, _ owner: NodeName) async -> Explanation {
+        let (due, queue, type) = (task.dueAt, task.spec.queue, task.spec.type)
+        switch inspection.cause {
+        case .ended:
+            let webhook = task.webhookTaskID.map {
+                " Task \($0) delivers its webhook to \(task.spec.callbackURL ?? "")."
+            }
+            return Explanation(
+                reason: .ended, detail: "The task has finished with status \(task.status.name).\(webhook ?? "")")
+        case .running:
+            let link = await missingLinkWarning(from: owner, to: task.worker).map { " However, \($0)." } ?? ""
+            return Explanation(reason: .running, detail: "Running on \(task.worker?.rawValue ?? "a node").\(link)")
+        case .granted:
+            return Explanation(
+                reason: .granted,
+                detail: "Leased to \(task.worker?.rawValue ?? "a node"), which has not yet confirmed the start.")
+        case .notDue:
+            return Explanation(
+                reason: .notDue, detail: "Scheduled to start \(MessageText.timeUntil(due, from: node.timestamp)).",
+                until: due)
+        case .retryBackoff:
+            let error = task.failure.map { " (\(ErrorCause(of: $0).summaryLine))" } ?? ""
+            return Explanation(
+                reason: .retryBackoff,
+                detail:
+                    "The last attempt failed\(error). Next retry \(MessageText.timeUntil(due, from: node.timestamp)).",
+                until: due
+            )
+        case .dependencies:
+            var explanation = await blockerFinder.explainDependencies(of: inspection.record, task)
+            explanation.until = inspection.record.isSuspended ? due : nil
+            explanation.waitsFor = inspection.record.pendingParents
+            return explanation
+        case .order(let count): return await blockerFinder.explainOrder(inspection, behind: count, at: owner)
+        case .fence(let until):
+            return Explanation(
+                reason: .fenced,
+                detail: "\(owner) took over the task in a failover, and is waiting until no other node can start it.",
+                until: until.map { timestamp(of: $0) })
+        case .queuePaused:
+            return limitExplanation(
+                .queuePaused, "Queue \"\(queue)\" is paused. Resume it to run the task.", queue: queue)
+        case .queueLimited(let shortage): return await explainLimit(shortage, of: queue)
+        case .breakerOpen(let state): return explainBreaker(state, of: type, at: owner)
+        case .typeLimited:
+            let maximum = node.settings?.type(type).concurrency ?? 0
+            return limitExplanation(
+                .typeLimit,
+                "Type \"\(type)\" is at its concurrency limit of \(MessageText.count(maximum, "task")) on \(owner).",
+                type: type, value: Double(maximum))
+        case .ownerPaused:
+            let reason = inspection.notReadyReason.map { ": \($0)" } ?? ""
+            return Explanation(
+                reason: .ownerPaused, detail: "The task's owner, \(owner), cannot start tasks right now\(reason).")
+        case .awaitingIsolation, .behind, .next: return await explainReady(inspection.cause, task, owner)
+        }
+    }
+
+    private func timestamp(of instant: Instant) -> Timestamp {
+        Timestamp(milliseconds: node.timestamp.milliseconds + (instant - node.now).milliseconds)
+    }
+
+    private func explainReady(_ cause: WaitCause, _ task: TaskSnapshot, _ owner: NodeName) async -> Explanation {
+        let (queue, type) = (task.spec.queue, task.spec.type)
+        if let detail = await unservedDeclarationMessage(for: type) {
+            return Explanation(reason: .next, detail: detail, ahead: 0)
+        }
+        if await !isServed(type) {
+            guard node.capabilities.taskTypesOfWorkers.contains(type) else {
+                return Explanation(reason: .noHandler, detail: "No reachable node has a handler for type \"\(type)\".")
+            }
+            return explainWorkerWait(await workerAvailability(for: task), await tasksAhead(of: task, owner))
+        }
+        if node.queuesServedByNodes?.contains(queue) == false {
+            return Explanation(
+                reason: .noHandler, detail: "No live node serves queue \"\(queue)\". Add it to a node's --queues.")
+        }
+        switch cause {
+        case .behind(let count, let isMore):
+            return Explanation(
+                reason: .behind,
+                detail: "Queued behind \(isMore ? "at least " : "")\(MessageText.count(count, "task")) on \(owner), "
+                    + "in order of priority, age and fairness key.", ahead: count)
+        case .awaitingIsolation:
+            return Explanation(
+                reason: .isolated,
+                detail: "The task was interrupted \(task.interruptions) times and may be crashing its nodes, so it "
+                    + "starts only when nothing else is running on \(owner).", ahead: 0)
+        default:
+            return Explanation(reason: .next, detail: "Next in line on \(owner), waiting for a free slot.", ahead: 0)
+        }
+    }
+
+    private func isServed(_ type: String) async -> Bool {
+        if components.slots.taskTypes.contains(type) { return true }
+        return await fanOut.collectStatuses().nodeSlots.contains { $0.taskTypes.contains(type) }
+    }
+
+    /// Counts the ready tasks ahead of `task`. Workers take the best task among all owners, so the offers of every
+    /// owner are fetched.
+    private func tasksAhead(of task: TaskSnapshot, _ owner: NodeName) async -> OfferBook.TasksAhead {
+        let owners = Set(node.view?.ledgers.map(\.primary.name) ?? [])
+        let offersRequest = WorkerLeaseRequest(
+            worker: node.name, leaseMilliseconds: 0, taskTypes: [task.spec.type], offerLimit: Limits.offers.upperBound)
+        let responses = await concurrentMap(owners.sorted()) { [self] owner in
+            let response = await node.rpc.call(.acquireLeases, offersRequest, at: owner, within: .seconds(2))
+            return (owner, node.valueOrLog(response, at: .request, Self.incompleteExplanation)?.offers)
+        }
+        var book = OfferBook(at: node.name)
+        book.setOwners(owners, shares: await components.workerRequests.queueWeights)
+        for (owner, offers) in responses {
+            book.handlePollResult(offers, hasResponded: true, from: owner, at: node.now)
+        }
+        return book.tasksAhead(of: task.id, from: owner)
+    }
+
+    static let incompleteExplanation = "the explanation of why a task is waiting omits some details"
+
+    private func workerAvailability(for task: TaskSnapshot) async -> String {
+        let (type, queue) = (task.spec.type, task.spec.queue)
+        let workers = await fanOut.collectStatuses().workerList.workers.filter { worker in
+            worker.state == .alive && (worker.taskTypes.contains(type) || worker.hasMoreTypes)
+        }
+        guard !workers.isEmpty else { return "No worker is running for type \"\(type)\". Start one." }
+        let matching = workers.filter { $0.serves(TaskKind(queue: queue, type: type)) }
+        guard !matching.isEmpty else { return "No worker for type \"\(type)\" serves queue \"\(queue)\"." }
+        let slots = matching.reduce(0) { $0 + ($1.slots ?? 1) }
+        guard matching.reduce(0, { $0 + $1.busy }) >= slots else {
+            return "Waiting for a worker for type \"\(type)\" to request a task."
+        }
+        return slots == 1
+            ? "The only worker for type \"\(type)\" is busy."
+            : "All \(slots) worker slots for type \"\(type)\" are busy."
+    }
+
+    private func explainWorkerWait(_ availability: String, _ ahead: OfferBook.TasksAhead) -> Explanation {
+        let count = ahead.counts.values.reduce(0, +)
+        guard count > 0 else { return Explanation(reason: .next, detail: availability, ahead: 0) }
+        let parts = ahead.counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.map { "\($0.value) on \($0.key)" }
+        return Explanation(
+            reason: .behind,
+            detail:
+                "\(availability) Queued behind \(ahead.isMore ? "at least " : "")\(MessageText.count(count, "task")) "
+                + "of the same type (\(parts.joined(separator: ", "))).", ahead: count)
+    }
+
+    private func limitExplanation(
+        _ reason: Explanation.Reason, _ detail: String, queue: String? = nil, type: String? = nil, value: Double? = nil,
+        until: Timestamp? = nil
+    ) -> Explanation {
+        var blocker = Blocker(.limit, name: reason.rawValue)
+        (blocker.queue, blocker.taskType, blocker.value, blocker.runAt) = (queue, type, value, until)
+        var explanation = Explanation(reason: reason, detail: detail, until: until)
+        explanation.blockers = [blocker]
+        return explanation
+    }
+
+    private func explainBreaker(_ state: BreakerState, of type: String, at owner: NodeName) -> Explanation {
+        let failures = node.settings?.type(type).breaker?.failures
+        let value = failures.map { Double($0) }
+        let subject = "The circuit breaker for type \"\(type)\" on \(owner)"
+        let cause = "after " + (failures.map { MessageText.count($0, "consecutive failure") } ?? "repeated failures")
+        switch state {
+        case .open(let instant):
+            let until = timestamp(of: instant)
+            return limitExplanation(
+                .breakerOpen,
+                "\(subject) is open \(cause). A trial task starts \(MessageText.timeUntil(until, from: node.timestamp)).",
+                type: type,
+                value: value, until: until)
+        case .halfOpen:
+            return limitExplanation(
+                .breakerOpen, "\(subject) is half-open \(cause). It closes if one trial task completes.", type: type,
+                value: value)
+        }
+    }
+
+    private func explainLimit(_ shortage: CreditShortage, of queue: String) async -> Explanation {
+        let limits = node.settings?.queue(queue)
+        let rate = limits?.rate.map { Double($0) / 1000 }
+        switch shortage {
+        case .rate:
+            let perSecond = rate ?? 0
+            let number = perSecond == perSecond.rounded() ? "\(Int(perSecond))" : "\(perSecond)"
+            var detail =
+                "Queue \"\(queue)\" is rate limited to \(number) \(perSecond == 1 ? "task" : "tasks") per second."
+            let ready =
+                await reportBuilder.queueSummaries(from: fanOut.collectStatuses()).first { $0.name == queue }?.depth[
+                    .pending] ?? 0
+            if perSecond > 0, ready > 0 {
+                // The count comes from peers, so it is capped before the conversion.
+                let seconds = Int(min(Double(ready) / perSecond, 1e9).rounded(.up))
+                detail += " With \(MessageText.count(ready, "task")) ready, this one should start within "
+                detail += "\(MessageText.duration(.seconds(seconds)))."
+            }
+            return limitExplanation(.rateLimit, detail, queue: queue, value: rate)
+        case .concurrency:
+            let maximum = limits?.concurrency ?? 0
+            return limitExplanation(
+                .concurrency,
+                "Queue \"\(queue)\" is at its concurrency limit of \(MessageText.count(maximum, "task")).",
+                queue: queue, value: Double(maximum))
+        case .learning, .noHome:
+            var explanation = Explanation(
+                reason: .homeUnreachable,
+                detail: "The node that enforces the limits of queue \"\(queue)\" is unreachable or still counting "
+                    + "running tasks. The queue resumes when that node is ready.")
+            let values: [(Explanation.Reason, Double?)] = [
+                (.rateLimit, rate), (.concurrency, limits?.concurrency.map { Double($0) }),
+            ]
+            for (reason, value) in values where value != nil {
+                explanation.blockers += limitExplanation(reason, "", queue: queue, value: value).blockers
+            }
+            return explanation
+        }
+    }
+
+    /// Returns the owner's warning about its missing link to a task's executor, or nil if the owner reports no such
+    /// problem.
+    private func missingLinkWarning(from owner: NodeName, to executor: NodeName?) async -> String? {
+        guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
+        let response = await node.rpc.call(.status, (), at: owner, within: Limits.statusTimeout)
+        let status = node.valueOrLog(response, at: .request, Self.incompleteExplanation)
+        return status?.warnings.first { $0.hasPrefix(MissingLinks.warningPrefix(from: owner, to: executor)) }
+    }
+
+    /// Returns an explanation for tasks of a declared type that no worker has served yet. Returns nil for any other
+    /// type.
+    private func unservedDeclarationMessage(for type: String) async -> String? {
+        guard let since = await components.workerRequests.types.declaredAt(type) else { return nil }
+        return
+            "No worker has served type \"\(type)\" since it was declared \(MessageText.duration(node.timestamp - since)) ago. Start a worker for it."
+    }
+}
+
+extension MessageText {
+    /// Formats the time until `time` as `in 8m`, or as `now` if the time has passed.
+    static func timeUntil(_ time: Timestamp?, from now: Timestamp) -> String {
+        guard let time, time > now else { return "now" }
+        return "in \(duration(time - now + .milliseconds(999)))"
+    }
+}

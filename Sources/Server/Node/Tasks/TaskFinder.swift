@@ -1,0 +1,120 @@
+import ApusPrimitives
+import ApusService
+import ApusViews
+import ApusWire
+
+/// Finds a task and its owner anywhere in the cluster.
+///
+/// The search starts at the primary of the ledger that the task's ID refers to, continues on all other nodes, and ends
+/// in the registry. A task is reported as unknown only if every node that could have it has responded.
+struct TaskFinder: Sendable {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+
+    /// Looks up a task once in the ledgers and the registry, without fetching a large result.
+    ///
+    /// - Parameter needsCurrentRun: the registry may hold the failure of an earlier run. If this is true, such a
+    ///   document is returned only when every node that could own a later run has responded.
+    func findTask(_ id: TaskID, wait: Duration, needsCurrentRun: Bool = false) async -> TaskLookup {
+        let view = node.view
+        var queried: Set<NodeName> = []
+        var problems: [NodeName: String] = [:]
+        var isEvicted = false
+        func queryNode(_ name: NodeName, wait: Duration) async -> TaskSnapshot? {
+            queried.insert(name)
+            switch await node.rpc.call(
+                .lookup, LookupRequest(id: id, wait: wait), at: name,
+                within: wait + Limits.outcomeCommitTimeout + .milliseconds(500))
+            {
+            case .success(.found(let record)):
+                return TaskSnapshot(record, owner: name, in: view, at: node.now, timestamp: node.timestamp)
+            case .success(.unknown(let number)):
+                if number != view?.number { problems[name] = "\(name) is applying a membership change" }
+            case .success(.evicted): isEvicted = true
+            case .success(.unsettled): problems[name] = "\(name) has the task, but cannot confirm its status yet"
+            case .failure(let error): problems[name] = "cannot reach \(name) (\(error.explanation))"
+            }
+            return nil
+        }
+        for ledger in view?.ledgers.filter({ TaskID.tag(of: $0.id) == id.ledgerTag }) ?? []
+        where !queried.contains(ledger.primary.name) {
+            if let found = await queryNode(ledger.primary.name, wait: wait) { return .found(found) }
+        }
+        // The owner has evicted the task, so no other node can have it.
+        if isEvicted { return await lookUpInRegistry(id, view, problems, isEvicted: true) }
+        // Include all owners in the view. An owner that gossip has declared dead must be reported as unreachable, not
+        // skipped.
+        let others = Set([node.name] + node.links.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
+        for name in others.subtracting(queried).sorted() {
+            if let found = await queryNode(name, wait: .zero) { return .found(found) }
+        }
+        return await lookUpInRegistry(
+            id, view, problems, isEvicted: isEvicted, needsCurrentRun: needsCurrentRun && !isEvicted)
+    }
+
+    /// Looks up a task in the registry after no reachable ledger had it.
+    private func lookUpInRegistry(
+        _ id: TaskID, _ view: View?, _ problems: [NodeName: String], isEvicted: Bool, needsCurrentRun: Bool = false
+    ) async -> TaskLookup {
+        var response = TaskLookup.unknown
+        switch await components.registry.readResult(id) {
+        case .success(let document?):
+            response = .archived(document)
+            guard needsCurrentRun, ArchivedTask(document)?.status != .completed else { return response }
+        // The owner evicted the task and the registry has no document, so the result has expired.
+        case .success(nil) where isEvicted: return .expired
+        case .success(nil): break
+        case .failure(let error):
+            return .unavailable(
+                "cannot look up the task in Redis, which stores finished tasks and is unavailable: \(error)")
+        }
+        // Only a node with a current view and a permit may report that a task does not exist.
+        if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
+        if await components.queue.mayBeRecovered(id) {
+            return .unavailable(
+                "a forced recovery just removed the owner of task \(id), and another node may still restore it; try again"
+            )
+        }
+        let unavailableLedgers = (view?.ledgers ?? []).filter { !$0.isAvailable(in: view) }
+        if !unavailableLedgers.isEmpty {
+            let ledgers = unavailableLedgers.map { ledger in
+                "tasks accepted by \(ledger.founder.name) are stored on \(ledger.replicas.map(\.name.rawValue).joined(separator: ", "))"
+            }
+            return .unavailable(
+                "the task may be on a node that is down (\(ledgers.joined(separator: "; "))); it becomes available "
+                    + "again when one of these nodes restarts with its data directory"
+            )
+        }
+        return problems.isEmpty
+            ? response : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
+    }
+
+    /// Finds a task and runs `query` against its owner.
+    ///
+    /// Between the two steps, the task may move to another owner or be evicted to the registry. In that case, the
+    /// lookup is repeated.
+    ///
+    /// - Parameter query: returns nil if the owner does not respond or no longer has the task.
+    func queryOwner<Value>(
+        of id: TaskID, _ query: (TaskSnapshot, NodeName) async -> Value?
+    ) async throws(TaskLookupError) -> (Value, task: TaskSnapshot, owner: NodeName) {
+        let startedAt = node.now
+        while true {
+            let snapshot = try await findTask(id, wait: .zero).get()
+            let owner = snapshot.owner ?? node.name
+            if let value = await query(snapshot, owner) { return (value, snapshot, owner) }
+            guard node.now - startedAt < Limits.ownerRetryTimeout else {
+                throw .unavailable(
+                    "the task's owner, \(owner), is not responding or is moving the task to another node; try again")
+            }
+            await node.scheduler.sleep(for: Limits.ownerRetryDelay)
+        }
+    }
+
+    func inspectTask(_ id: TaskID, at owner: NodeName) async -> TaskInspection? {
+        node.valueOrLog(
+            await node.rpc.call(.inspect, id, at: owner, within: .seconds(2)), at: .request,
+            TaskExplainer.incompleteExplanation) ?? nil
+    }
+}

@@ -1,0 +1,100 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Lists, declares and deletes task types. A type can be submitted if a node has a handler for it, a worker has served
+/// it, it has an endpoint, or a client has declared it.
+struct NodeTaskTypeService: TaskTypeService {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
+    private var taskService: NodeTaskService { NodeTaskService(node: node) }
+
+    /// The task types that any node or worker can run. The cluster's reserved types are excluded, because a client that
+    /// could submit them could make the cluster sign arbitrary content.
+    var names: [String] {
+        let localTypes = components.slots.taskTypes
+        // Types with an endpoint are served as soon as the setting takes effect, which happens on all nodes at once.
+        let endpointTypes = (node.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
+        let others = node.capabilities.taskTypesOfOthers.union(node.capabilities.taskTypesOfWorkers).union(
+            endpointTypes
+        ).subtracting(localTypes)
+        return (others.isEmpty ? localTypes : (localTypes + others).sorted()).filter {
+            !$0.hasPrefix(TaskSpec.reservedTypePrefix)
+        }
+    }
+
+    /// Returns the task types that can be submitted, querying the other nodes if any of `wanted` is unknown here.
+    ///
+    /// A type that one node has confirmed must be valid on all nodes. Before a type is rejected, the peers are
+    /// therefore checked, because they may have learned of it only a moment ago.
+    func submittableTypes(including wanted: Set<String>) async -> [String] {
+        let known = names + TaskSpec.submittableTypes.filter(wanted.contains)
+        guard !wanted.isSubset(of: known), node.typeSearch.tryAcquire(at: node.now) else { return known }
+        let others = await node.rpc.callPeers(.status, (), within: Limits.statusTimeout).responses.values
+        let discovered = others.reduce(into: Set<String>()) { discovered, status in
+            discovered.formUnion(status.taskTypes)
+            discovered.formUnion(status.newTypes)
+        }.intersection(wanted).filter { !$0.hasPrefix(TaskSpec.reservedTypePrefix) }
+        return Set(known).union(names).union(discovered).sorted()
+    }
+
+    func declareTaskTypes(_ types: [String]) async -> Bool {
+        let unknown = Set(types).subtracting(names).sorted()
+        return unknown.isEmpty ? true : await components.workerRequests.declareTypes(unknown)
+    }
+
+    func deleteTaskType(_ name: String) async -> Bool { await components.workerRequests.deleteType(name) }
+
+    func taskTypeReports() async -> [TaskTypeReport] { await taskTypeReports(from: await fanOut.collectStatuses()) }
+
+    func taskTypeReports(from statuses: NodeStatuses) async -> [TaskTypeReport] {
+        var reports: [String: TaskTypeReport] = [:]
+        let responses = statuses.responses.sorted { $0.key < $1.key }
+        for (name, status) in responses {
+            for type in status.taskTypes where !type.hasPrefix(TaskSpec.reservedTypePrefix) {
+                reports[type, default: TaskTypeReport(name: type)].nodes.append(name)
+            }
+        }
+        for entry in await components.workerRequests.knownTypes {
+            if entry.isDeclared {
+                reports[entry.name, default: TaskTypeReport(name: entry.name)].declaredAt = entry.at
+            } else {
+                reports[entry.name, default: TaskTypeReport(name: entry.name)].lastServedAt = entry.at
+            }
+        }
+        for type in node.settings?.types ?? [] {
+            reports[type.name, default: TaskTypeReport(name: type.name)].settings = type
+        }
+        for (name, status) in responses {
+            for breaker in status.breakers {
+                let until = breaker.cooldown.map {
+                    Timestamp(milliseconds: node.timestamp.milliseconds + $0.milliseconds)
+                }
+                reports[breaker.taskType]?.breakers.append((name, until))
+            }
+            for stats in status.types {
+                let others = reports[stats.name]?.stats
+                reports[stats.name]?.stats = others?.adding(stats) ?? stats
+            }
+        }
+        return reports.values.sorted { $0.name < $1.name }
+    }
+
+    /// Returns whether a type has unfinished tasks or an endpoint, or is used by a schedule or a subscription. Also
+    /// returns true if this cannot be determined now.
+    func isInUse(_ type: String) async -> Bool {
+        let settings = node.settings
+        if settings?.type(type).endpoint != nil { return true }
+        let templates = (settings?.schedules.map(\.task) ?? []) + (settings?.subscriptions.map(\.task) ?? [])
+        for template in templates {
+            // Dropped: an undecodable task might have this type, so the type is kept.
+            guard let spec = try? TaskSpec(encoded: template) else { return true }
+            if spec.type == type { return true }
+        }
+        let open = Set(TaskStatus.allCases.filter { !$0.isFinal })
+        let page = await taskService.tasks(matching: TaskQuery(statuses: open, taskType: type, limit: 1))
+        return !page.tasks.isEmpty || !page.missing.isEmpty
+    }
+}

@@ -1,0 +1,62 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Reports a busy worker's outcomes and leases its next tasks in one request. If the same owner handles both, they
+/// share a commit, which halves the worker's wait.
+///
+/// Tasks of other owners are not leased in this request, because their leases would be running while a slow owner
+/// delays the response.
+extension NodeWorkerService {
+    func reportOutcomes(
+        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
+    ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) {
+        // Require a fresh lease cache. Otherwise, the owner would get a full lease report and revoke the leases whose
+        // outcomes it has not received yet.
+        guard let held = request.heldLeases, request.limit > held.count, let view = node.view,
+            let owner = singleOwner(of: outcomes, in: view), await healthService.notReadyReason() == nil,
+            await components.workerRequests.hasFreshLeaseCache(request.worker, held + outcomes.map(\.lease)),
+            await components.workerRequests.registerServedTypes(request.taskTypes) == request.taskTypes,
+            let poll = await components.workerRequests.beginPoll(request.worker)
+        else { return (await reportOutcomes(outcomes), []) }
+
+        let requestID = node.workerPresence.recordRequest(request, at: node.now)
+        let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
+        let portions = await components.workerRequests.choosePortions(
+            request.limit - held.count, of: owner, for: interest, hasWaited: false)
+        async let leased = leasePortions(
+            portions, for: interest, LeaseAcquirer.LeaseRound(request, held, isFullReport: false, view))
+        let (verdicts, tasks) = await (reportOutcomes(outcomes), leased)
+        if !tasks.isEmpty {
+            await components.workerRequests.cacheLeases(poll, held + tasks.map(\.lease), isRenewed: false)
+        }
+        await components.workerRequests.endPoll(poll)
+        node.workerPresence.recordResponse(requestID, isDisconnected: false, at: node.now)
+        return (verdicts, tasks)
+    }
+
+    /// Returns the owner if all outcomes belong to one ledger. Returns nil if they do not, or if a large result or a
+    /// suspension first needs slow requests to other nodes.
+    private func singleOwner(of outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], in view: View) -> NodeName? {
+        for case (_, .completed(let result)) in outcomes where result.count > node.configuration.inlineResultBytes {
+            return nil
+        }
+        for case (_, .suspended) in outcomes { return nil }
+        guard let ledger = outcomes.first?.lease.attempt.ledger,
+            outcomes.allSatisfy({ $0.lease.attempt.ledger == ledger })
+        else { return nil }
+        return view.ledger(ledger)?.primary.name
+    }
+
+    private func leasePortions(
+        _ portions: [OfferBook.Selection], for interest: OfferInterest, _ round: LeaseAcquirer.LeaseRound
+    )
+        async
+        -> [LeasedTask]
+    {
+        var round = round
+        await leaseAcquirer.requestLeases(portions, for: interest, [], &round)
+        return round.tasks
+    }
+}

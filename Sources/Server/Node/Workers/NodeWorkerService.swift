@@ -1,0 +1,248 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Serves workers, which lease tasks from any node, renew their leases by polling, and report outcomes.
+///
+/// The task's owner (`TaskOwner`) stores the lease, and this node only relays requests and responses. The node can
+/// therefore stop at any time, and the worker continues with another node.
+struct NodeWorkerService: WorkerService {
+    let node: NodeContext
+
+    var components: NodeComponents { node.components }
+    var healthService: NodeHealthService { NodeHealthService(node: node) }
+    var leaseAcquirer: LeaseAcquirer { LeaseAcquirer(node: node) }
+    private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
+    private var largeResults: LargeResultClient { LargeResultClient(node: node) }
+
+    func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
+        let requestID = node.workerPresence.recordRequest(request, at: node.now)
+        if let app = request.info.app { components.history.markWorkerVersion(version: app, serving: request.taskTypes) }
+        let response = await handleLeaseRequest(request)
+        node.workerPresence.recordResponse(requestID, isDisconnected: Task.isCancelled, at: node.now)
+        return response
+    }
+
+    /// Serves a lease request. `leaseTasks(_:)` wraps this function to record the worker's presence for monitoring.
+    func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
+        if let reason = await healthService.notReadyReason() { return .unavailable(reason) }
+        var request = request
+        let known = await components.workerRequests.registerServedTypes(
+            request.taskTypes, renewing: !request.isForEndpoints)
+        if known.isEmpty, !request.taskTypes.isEmpty { return .tooManyTypes }
+        request.taskTypes = known
+        guard let poll = await components.workerRequests.beginPoll(request.worker) else {
+            return .unavailable("too many workers are polling this node; use another node")
+        }
+        let response = await pollForTasks(request, for: poll)
+        await components.workerRequests.endPoll(poll)
+        if request.isForEndpoints, case .tasks(let tasks, _) = response, !tasks.isEmpty {
+            _ = await components.workerRequests.registerServedTypes(tasks.map(\.spec.type))
+        }
+        return response
+    }
+
+    private func pollForTasks(_ request: LeaseRequest, for poll: WorkerRequests.Poll) async -> LeaseResponse {
+        let deadline = node.now + request.wait
+        var held = request.heldLeases ?? []
+        // Skip contacting the owners if the leases of a busy worker have not changed since its last request.
+        var mustContactOwners = await !components.workerRequests.hasFreshLeaseCache(request.worker, held)
+        var isFullReport = request.heldLeases != nil && mustContactOwners
+        // If the worker has polled another node in between, its owners notify that node until this node contacts them.
+        var needsRenewal = !mustContactOwners && !held.isEmpty
+        /// The number of consecutive rounds without a task. The owners' ready tasks may be for other workers, for
+        /// example in another queue.
+        var misses = 0
+        while true {
+            let wanted = max(0, request.limit - held.count)
+            var (tasks, stopped) = await leaseAcquirer.leaseFromOwners(
+                request, held, wanted: wanted, renewsLeases: mustContactOwners, isFullReport: isFullReport,
+                hasWaited: misses > 0)
+            // A longer poll is woken by the owners, so it can start from cached offers.
+            if misses == 0, tasks.count < wanted, request.wait < Limits.demandRenewalInterval,
+                tasks.isEmpty || request.wait == .zero
+            {
+                tasks += await leaseAcquirer.leaseFromFreshOffers(request, wanted: wanted - tasks.count)
+            }
+            guard !Task.isCancelled else { return await abandonPoll(poll, held, tasks, request) }
+            if request.heldLeases != nil {
+                await components.workerRequests.cacheLeases(
+                    poll, held + tasks.map(\.lease), isRenewed: mustContactOwners)
+            }
+            isFullReport = false
+            misses += 1
+            let isShuttingDown = request.limit == 0 && held.isEmpty
+            let remaining = deadline - node.now
+            guard tasks.isEmpty, stopped.isEmpty, !isShuttingDown, remaining > .zero,
+                await components.workerRequests.isCurrent(poll)
+            else {
+                return .tasks(tasks, stopped: stopped)
+            }
+            let interest = WorkerInterest(taskTypes: request.taskTypes, wanted: UInt32(clamping: wanted))
+            needsRenewal = needsRenewal && !mustContactOwners
+            let timeout = min(remaining, request.leaseDuration / 3, needsRenewal ? Limits.leaseCacheTTL : remaining)
+            await components.workerRequests.waitForWakeup(
+                poll, for: interest, atMost: timeout, isEager: misses <= Limits.eagerPollMisses)
+            let update = await components.workerRequests.takeUpdates(poll)
+            if !update.finished.isEmpty { misses = 0 }
+            held.removeAll { update.finished.contains($0) }
+            mustContactOwners = update.isUpdateDue
+            // A closed connection is no evidence that the worker is alive, so its leases must not be renewed.
+            guard !Task.isCancelled else { return await abandonPoll(poll, held, [], request) }
+        }
+    }
+
+    /// Handles a client that disconnected, possibly because the worker died, and releases the tasks that were just
+    /// leased for it.
+    private func abandonPoll(
+        _ poll: WorkerRequests.Poll, _ held: [WorkerLease], _ tasks: [LeasedTask], _ request: LeaseRequest
+    ) async -> LeaseResponse {
+        await components.workerRequests.handleDisconnect(poll, held, after: request.leaseDuration)
+        _ = await reportOutcomes(tasks.map { ($0.lease, .released) })
+        return .tasks([], stopped: [])
+    }
+
+    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
+        guard !outcomes.isEmpty else { return [] }
+        var reports: [(place: Int, report: WorkerReport)] = []
+        var verdicts = [LeaseVerdict](
+            repeating: .unavailable("the task's owner is unreachable; resend the same request"),
+            count: outcomes.count)
+        for (position, entry) in outcomes.enumerated() {
+            let outcome: AttemptOutcome
+            switch entry.outcome {
+            case .completed(let result) where result.count > node.configuration.inlineResultBytes:
+                guard let detached = await largeResults.storeLargeResult(result, of: entry.lease.attempt) else {
+                    verdicts[position] = .unavailable(
+                        "no node has enough disk space for a result of \(result.count) bytes; see `apus status`")
+                    continue
+                }
+                outcome = .completed(.detached(detached))
+            case .completed(let result): outcome = .completed(.inline(result))
+            case .failed(let failure): outcome = .failed(failure)
+            case .released: outcome = .released
+            case .suspended(let suspension):
+                guard let prepared = await dependencyResolver.attemptOutcome(for: suspension) else { continue }
+                outcome = prepared
+            }
+            let report = AttemptReport(attempt: entry.lease.attempt, outcome: outcome)
+            reports.append((position, WorkerReport(holder: entry.lease.holder, report: report)))
+        }
+        let deadline = node.now + Limits.ownerRetryTimeout
+        while !reports.isEmpty {
+            reports = await sendOutcomesToOwners(reports, &verdicts)
+            guard !reports.isEmpty, node.now < deadline, !Task.isCancelled else { break }
+            // The tasks may be changing owners, so retry shortly.
+            await node.scheduler.sleep(for: Limits.ownerRetryDelay)
+        }
+        await components.workerRequests.handleFinishedLeases(
+            zip(outcomes, verdicts).compactMap { entry, verdict in
+                if case .settled = verdict { entry.lease } else { nil }
+            })
+        return verdicts
+    }
+
+    /// Sends each report to the task's owner and stores the verdicts.
+    ///
+    /// - Returns: the reports for which no owner returned a verdict.
+    private func sendOutcomesToOwners(
+        _ reports: [(place: Int, report: WorkerReport)], _ verdicts: inout [LeaseVerdict]
+    ) async -> [(place: Int, report: WorkerReport)] {
+        guard let view = node.view else { return reports }
+        var remaining: [(place: Int, report: WorkerReport)] = []
+        let owners = Dictionary(grouping: reports) { view.ledger($0.report.report.attempt.ledger)?.primary.name }
+        // A ledger is deleted only when it has no unfinished tasks, so these outcomes are obsolete.
+        for (position, report) in owners[nil] ?? [] {
+            if report.report.attempt.ledger < view.nextLedger {
+                verdicts[position] = .settled(isRecorded: false, status: nil, next: nil)
+            } else {
+                remaining.append((position, report))
+            }
+        }
+        let parts = owners.sorted { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }.flatMap { owner, reports in
+            owner.map { owner in
+                reports.parts(within: .reports, cost: \.report.report.cost).map { (owner: owner, reports: Array($0)) }
+            } ?? []
+        }
+        let responses = await concurrentMap(parts) { [self] part in
+            let result = await node.rpc.call(
+                .workerOutcomes, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1)
+            )
+            return node.valueOrLog(result, at: .request, "the worker must resend its task results")
+        }
+        for (part, response) in zip(parts, responses) {
+            for (index, (position, report)) in part.reports.enumerated() {
+                guard let response, index < response.count, let verdict = response[index] else {
+                    remaining.append((position, report))
+                    continue
+                }
+                verdicts[position] = .settled(
+                    isRecorded: verdict.isRecorded, status: verdict.status,
+                    next: verdict.due.map {
+                        Timestamp(milliseconds: node.timestamp.milliseconds + ($0 - node.now).milliseconds)
+                    })
+            }
+        }
+        return remaining
+    }
+
+    func reportProgress(_ update: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response? {
+        await reportProgress(update, for: lease.holder)
+    }
+
+    /// Sends an attempt's progress and checkpoint to the task's owner. `holder` is a worker, or this node for one of
+    /// its own slots.
+    ///
+    /// - Returns: the owner's response once any checkpoint is committed, or nil if the owner is unreachable.
+    func reportProgress(_ update: AttemptUpdate, for holder: NodeID) async -> AttemptUpdate.Response? {
+        let deadline = node.now + Limits.ownerRetryTimeout
+        let ledger = update.attempt.ledger
+        while let view = node.view {
+            if ledger < view.nextLedger, view.ledger(ledger) == nil { return .stop(.lost) }
+            if let owner = view.ledger(ledger)?.primary.name {
+                let result = await node.rpc.call(
+                    .reportProgress, ProgressRequest(holder: holder, update: update), at: owner,
+                    within: Limits.commitDeadline + .seconds(1))
+                if let response = node.valueOrLog(result, at: .request, "the progress update is delayed") {
+                    return response
+                }
+            }
+            // Only checkpoints are retried, because the next progress update soon replaces a lost one.
+            guard update.checkpoint != nil, node.now < deadline, !Task.isCancelled else { return nil }
+            await node.scheduler.sleep(for: Limits.ownerRetryDelay)
+        }
+        return nil
+    }
+
+    /// Lengthens or shortens leases.
+    ///
+    /// - Returns: the leases that the worker no longer holds, or nil if an owner is unreachable.
+    func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]? {
+        guard let worker = leases.first?.holder.name, let view = node.view else { return nil }
+        var stopped: [StoppedLease] = []
+        for (owner, ownerLeases) in Dictionary(grouping: leases, by: { view.ledger($0.attempt.ledger)?.primary.name }) {
+            guard let owner else {
+                stopped += ownerLeases.map { StoppedLease($0, .lost) }
+                continue
+            }
+            let renewal = WorkerLeaseRequest(
+                worker: worker, leaseMilliseconds: UInt32(clamping: leaseDuration.milliseconds), held: ownerLeases)
+            let response = await node.rpc.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout)
+            guard let grant = node.valueOrLog(response, at: .request, "the worker must repeat its lease request") else {
+                return nil
+            }
+            stopped += grant.stopped
+        }
+        return stopped
+    }
+}
+
+extension Limits {
+    /// The number of rounds without a task after which a worker is notified of ready tasks only once a second.
+    static let eagerPollMisses = 2
+    /// The timeout of a lease request to an owner.
+    static let ownerLeaseTimeout = Duration.seconds(3)
+    /// How often a node re-announces to the owners which tasks its waiting workers need.
+    static let demandRenewalInterval = Duration.seconds(1)
+}

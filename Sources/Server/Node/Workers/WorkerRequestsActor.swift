@@ -1,0 +1,281 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Manages the long polls of the workers that lease tasks through this node, and the task types that workers serve.
+///
+/// This actor grants no leases itself. It wakes waiting polls, which then request tasks from the owners
+/// (`NodeWorkerService.leaseTasks`).
+actor WorkerRequests {
+    nonisolated let node: NodeContext
+    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+
+    /// Identifies one lease request of a worker.
+    struct Poll: Hashable, Sendable {
+        let worker: NodeName
+        fileprivate let number: UInt64
+    }
+
+    private struct PollState {
+        var poll: Poll
+        var interest = WorkerInterest(taskTypes: [], wanted: 0)
+        /// The continuation of the suspended poll. Nil unless the poll is waiting.
+        var continuation: CheckedContinuation<Void, Never>?
+        var timer: (any ScheduledAction)?
+        /// Whether a wakeup arrived while the poll was not waiting.
+        var hasPendingWakeup = false
+        /// The leases whose outcomes the worker reported in separate requests during this poll.
+        var finished: Set<WorkerLease> = []  // Bound: the leases of one worker.
+        /// Whether the poll must contact the owners, to renew the worker's leases or to fetch changes to them.
+        var needsOwnerContact = false
+    }
+
+    /// A worker's leases as this node last saw them, and when they were last renewed at the owners.
+    private struct CachedLeases {
+        var held: Set<WorkerLease>  // Bound: the leases of one worker.
+        var renewedAt: Instant
+    }
+
+    private var polls: [NodeName: PollState] = [:]  // Bound: `Limits.workers`.
+    private var leaseCache = Table<NodeName, CachedLeases>(
+        "worker_memories", limit: Limits.workers, age: Limits.leaseCacheTTL, whenFull: .dropOldest)
+    private var lastPollNumber: UInt64 = 0
+    /// The workers that disconnected without notice, with their leases and the time at which those leases expire at the
+    /// latest.
+    private var disconnected = Table<NodeName, (held: [WorkerLease], until: Instant)>(
+        "departed_workers", limit: Limits.workers, age: .seconds(Limits.leaseSecondsRange.upperBound),
+        whenFull: .dropOldest)
+    /// The cached offers of ready tasks, by worker interest. See `WorkerRequests+Offers.swift`.
+    var offerBooks = Table<OfferInterest, OfferBook>(
+        "offer_books", limit: Limits.offerBooks, age: Limits.offerBookAge, whenFull: .dropOldest)
+    var offerWaits: [UInt64: OfferWait] = [:]  // Bound: `Limits.workers`.
+    var lastOfferWaitNumber: UInt64 = 0
+    /// The task types that workers have served. See `WorkerRequests+Types.swift`.
+    var types: WorkerTypes
+    var rejectedTypes: [String] = []
+    var isCheckingTypeUsage = false
+    private var demandRenewalTimer: (any ScheduledAction)?
+    var maintenanceTimer: (any ScheduledAction)?
+    private(set) var isStopped = false
+
+    init(_ node: NodeContext, types: WorkerTypes) {
+        self.node = node
+        self.types = types
+        node.capabilities.taskTypesOfWorkers = types.served
+    }
+
+    func start() { runMaintenance() }
+
+    func stop() {
+        isStopped = true
+        demandRenewalTimer?.cancel()
+        maintenanceTimer?.cancel()
+        for worker in polls.keys.sorted() { wakeWorker(worker) }
+    }
+
+    // MARK: Polls
+
+    /// Registers a worker's new poll and wakes its previous poll, which then returns. Returns nil if the node has
+    /// stopped or has too many workers.
+    func beginPoll(_ worker: NodeName) -> Poll? {
+        guard !isStopped, polls.count < Limits.workers || polls[worker] != nil else { return nil }
+        wakeWorker(worker)
+        disconnected.remove(worker)
+        lastPollNumber += 1
+        let poll = Poll(worker: worker, number: lastPollNumber)
+        polls[worker] = PollState(poll: poll)
+        return poll
+    }
+
+    /// Returns whether `poll` is still active, that is, the node is running and the worker has not started a newer
+    /// poll.
+    func isCurrent(_ poll: Poll) -> Bool { !isStopped && polls[poll.worker]?.poll == poll }
+
+    func endPoll(_ poll: Poll) {
+        guard polls[poll.worker]?.poll == poll else { return }
+        wakeWorker(poll.worker)
+        polls[poll.worker] = nil
+    }
+
+    /// Suspends until there may be work for the poll, `limit` has elapsed, or the client disconnects.
+    ///
+    /// - Parameter isEager: whether to announce the worker's demand to the owners now instead of at the next renewal.
+    func waitForWakeup(
+        _ poll: Poll, for interest: WorkerInterest, atMost limit: Duration, isEager: Bool
+    ) async {
+        await withTaskCancellationHandler {
+            await withCheckedContinuation { continuation in
+                guard isCurrent(poll), polls[poll.worker]?.hasPendingWakeup == false, !Task.isCancelled else {
+                    polls[poll.worker]?.hasPendingWakeup = false
+                    return continuation.resume()
+                }
+                polls[poll.worker]?.interest = interest
+                polls[poll.worker]?.continuation = continuation
+                polls[poll.worker]?.timer = node.scheduler.schedule(after: limit) { [self] in
+                    onLoop { if $0.isCurrent(poll) { $0.wakeWorker(poll.worker, needsOwnerContact: true) } }
+                }
+                if interest.wanted > 0, isEager { announceDemand() }
+                scheduleDemandRenewal()
+            }
+        } onCancel: { [self] in
+            node.scheduler.execute { self.onLoop { if $0.isCurrent(poll) { $0.wakeWorker(poll.worker) } } }
+        }
+    }
+
+    /// Handles a connection that closed during a poll. The worker keeps its leases if it polls any node within
+    /// `Limits.workerReconnectGracePeriod`.
+    func handleDisconnect(_ poll: Poll, _ held: [WorkerLease], after leaseDuration: Duration) {
+        guard isCurrent(poll), !held.isEmpty else { return }
+        disconnected.set(poll.worker, to: (held, node.now + leaseDuration), at: node.now)
+        reportDisconnect(poll.worker, held)
+    }
+
+    private func reportDisconnect(_ worker: NodeName, _ held: [WorkerLease]) {
+        guard let view = node.view else { return }
+        let owners = Dictionary(grouping: held) { view.ledger($0.attempt.ledger)?.primary.name }
+        for (name, held) in owners.sorted(by: { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }) {
+            guard let owner = name.flatMap({ node.nodeID(named: $0) }) else { continue }
+            let request = WorkerLeaseRequest(
+                worker: worker, leaseMilliseconds: UInt32(Limits.workerReconnectGracePeriod.milliseconds), held: held,
+                isDisconnected: true)
+            node.rpc.call(.acquireLeases, request, at: owner, within: Limits.ownerLeaseTimeout) { [node] result in
+                _ = node.valueOrLog(
+                    result, at: .request, "the disconnected worker's tasks are released when their leases expire")
+            }
+        }
+    }
+
+    /// Contacts the owners again after a view change, because a new owner knows the leases but not which workers are
+    /// connected or have disconnected.
+    func handleViewInstalled() {
+        updateOfferBooks()
+        for worker in polls.keys.sorted() { wakeWorker(worker, needsOwnerContact: true) }
+        for (worker, entry) in disconnected.unexpiredEntries(at: node.now) where entry.until > node.now {
+            reportDisconnect(worker, entry.held)
+        }
+    }
+
+    private func wakeWorker(_ worker: NodeName, needsOwnerContact: Bool = false) {
+        if needsOwnerContact {
+            polls[worker]?.needsOwnerContact = true
+            // The worker may be between two requests, or its request may end first, so the next request has to contact
+            // the owners.
+            leaseCache.remove(worker)
+        }
+        guard let continuation = polls[worker]?.continuation else {
+            polls[worker]?.hasPendingWakeup = true
+            return
+        }
+        polls[worker]?.timer?.cancel()
+        polls[worker]?.timer = nil
+        polls[worker]?.continuation = nil
+        continuation.resume()
+    }
+
+    /// The sizes of this actor's tables. `typeTableStats` reports the task types separately.
+    var tableStats: [TableStats] {
+        let workers = TableStats(
+            "workers", entries: polls.count, limit: Limits.workers,
+            remedy: "point some workers at other nodes")
+        return [
+            workers, leaseCache.stats(at: node.now), disconnected.stats(at: node.now), offerBooks.stats(at: node.now),
+        ]
+    }
+
+    // MARK: Demand and wakeups
+
+    private func announceDemand() {
+        let interest = interest
+        for id in ([node.identity] + node.links.peers.values).sorted() {
+            node.rpc.notify(.workerDemand, interest, to: id)
+        }
+    }
+
+    /// Repeats the demand announcement periodically, because an owner discards the demand when it sends a wakeup, and
+    /// that wakeup may be lost.
+    private func scheduleDemandRenewal() {
+        guard demandRenewalTimer == nil, !isStopped, interest.wanted > 0 else { return }
+        demandRenewalTimer = node.scheduler.schedule(after: Limits.demandRenewalInterval) { [self] in
+            onLoop {
+                $0.demandRenewalTimer = nil
+                if $0.interest.wanted > 0 { $0.announceDemand() }
+                $0.scheduleDemandRenewal()
+            }
+        }
+    }
+
+    /// The combined demand of all waiting polls.
+    private var interest: WorkerInterest {
+        var interest = WorkerInterest(taskTypes: [], wanted: 0)
+        var types: Set<String> = []
+        for waiting in polls.values where waiting.continuation != nil {
+            types.formUnion(waiting.interest.taskTypes)
+            interest.wanted += waiting.interest.wanted
+        }
+        interest.taskTypes = Array(types.sorted().prefix(Limits.workerTypes))
+        return interest
+    }
+
+    func handleWakeup(_ wakeup: WorkerWakeup, from owner: NodeID) {
+        if !wakeup.taskTypes.isEmpty { recordWakeup(for: Set(wakeup.taskTypes), from: owner.name) }
+        for worker in wakeup.workers { wakeWorker(worker, needsOwnerContact: true) }
+        guard !wakeup.taskTypes.isEmpty else { return }
+        wakeLongestWaitingWorker(for: Set(wakeup.taskTypes))
+        // The owner discarded the demand with this wakeup, so announce the workers that are still waiting.
+        let remainder = interest
+        if remainder.wanted > 0 { node.rpc.notify(.workerDemand, remainder, to: owner) }
+    }
+
+    /// Wakes the worker that has waited longest for one of these task types.
+    func wakeLongestWaitingWorker(for types: Set<String>) {
+        let first = polls.values.filter { waiting in
+            waiting.continuation != nil && waiting.interest.wanted > 0
+                && waiting.interest.taskTypes.contains(where: types.contains)
+        }.min { $0.poll.number < $1.poll.number }
+        if let first { wakeWorker(first.poll.worker) }
+    }
+
+    /// Returns whether `held` matches the worker's cached leases, and these were renewed so recently that the owners
+    /// need not be contacted.
+    ///
+    /// A worker that polled another node in the meantime may have received more leases there.
+    func hasFreshLeaseCache(_ worker: NodeName, _ held: [WorkerLease]) -> Bool {
+        guard let cached = leaseCache.value(of: worker, at: node.now) else { return false }
+        return node.now - cached.renewedAt < Limits.leaseCacheTTL && cached.held == Set(held)
+    }
+
+    /// Caches the worker's leases, unless an owner's notification has arrived since the owners were last contacted.
+    func cacheLeases(_ poll: Poll, _ held: [WorkerLease], isRenewed: Bool) {
+        guard isCurrent(poll), polls[poll.worker]?.needsOwnerContact == false else { return }
+        let now = node.now
+        // If the cache entry has expired, the leases have not been renewed since, so mark the new entry as stale.
+        let renewedAt =
+            isRenewed ? now : leaseCache.value(of: poll.worker, at: now)?.renewedAt ?? now - Limits.leaseCacheTTL
+        leaseCache.set(poll.worker, to: CachedLeases(held: Set(held), renewedAt: renewedAt), at: now)
+    }
+
+    /// Removes leases whose outcomes are recorded from the cache, and wakes their workers' polls.
+    func handleFinishedLeases(_ leases: [WorkerLease]) {
+        for lease in leases { leaseCache.update(lease.holder.name) { $0.held.remove(lease) } }
+        for lease in leases where polls[lease.holder.name] != nil {
+            polls[lease.holder.name]?.finished.insert(lease)
+            wakeWorker(lease.holder.name)
+        }
+    }
+
+    /// Returns and clears the events that occurred while a poll was waiting: its finished leases, and whether the
+    /// owners must be contacted.
+    func takeUpdates(_ poll: Poll) -> (finished: Set<WorkerLease>, isUpdateDue: Bool) {
+        guard isCurrent(poll), let waiting = polls[poll.worker] else { return ([], false) }
+        polls[poll.worker]?.finished = []
+        polls[poll.worker]?.needsOwnerContact = false
+        return (waiting.finished, waiting.needsOwnerContact)
+    }
+}
+
+extension Limits {
+    /// How long this node's cache of a worker's leases can be used without contacting the owners.
+    static let leaseCacheTTL = Duration.seconds(2)
+    /// How long a worker whose connection closed has to poll again before its leases expire.
+    static let workerReconnectGracePeriod = Duration.seconds(5)
+}

@@ -1,0 +1,117 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskExecution
+import ApusTaskLedger
+
+/// Lets handlers that run in this node's slots add tasks to the workflow that they belong to.
+struct ChildTaskSubmitter: Sendable {
+    let node: NodeContext
+
+    private var workflowService: NodeWorkflowService { NodeWorkflowService(node: node) }
+
+    /// Returns the handler's interface to its workflow, or nil if the task is not a workflow step.
+    func workflowAccess(of assignment: Assignment) -> WorkflowAccess? {
+        guard let part = assignment.spec.workflow, part.isStep else { return nil }
+        return WorkflowAccess(id: part.workflow, ref: part.ref) { [self] (tasks) throws(HandlerError) in
+            try await addChildTasks(tasks, to: part.workflow, by: assignment)
+        }
+    }
+
+    private func addChildTasks(
+        _ tasks: [ChildTask], to workflow: TaskID, by parentAttempt: Assignment
+    ) async throws(HandlerError) -> [TaskID] {
+        // Retry, because another request may add the same refs concurrently, or a new owner may lack uncommitted steps
+        // that the previous owner reported.
+        for _ in 0..<4 {
+            let known = try await existingStepIDs(for: tasks, in: workflow)
+            let missing = tasks.filter { isMissing($0, known) }
+            let steps = missing.map { makeStep(for: $0, among: tasks, missing, known, by: parentAttempt) }
+            let draft = WorkflowDraft(steps: steps)
+            if let violation = draft.limitViolation {
+                throw HandlerError(type: "added_tasks_refused", message: violation, isRetryable: false)
+            }
+            // Send the request even if no task is missing. The existing steps may be uncommitted, and the response
+            // confirms their commit.
+            let outcome: WorkflowExtensionOutcome
+            do { outcome = try await workflowService.extendWorkflow(workflow, with: draft) } catch {
+                throw Self.handlerError(for: error, workflow)
+            }
+            switch outcome {
+            case .accepted(let ids):
+                let added = Dictionary(zip(missing.map(\.ref), ids), uniquingKeysWith: { first, _ in first })
+                if missing.count < tasks.count {
+                    let settled = try await existingStepIDs(for: tasks, in: workflow)
+                    guard tasks.allSatisfy({ settled[$0.ref] == added[$0.ref] ?? known[$0.ref] }) else { continue }
+                }
+                return tasks.compactMap { added[$0.ref] ?? known[$0.ref] }
+            case .refConflict: continue
+            case .rejected(.full, _):
+                throw HandlerError(
+                    type: "workflow_full",
+                    message:
+                        "the node that owns workflow \(workflow) has no capacity for \(MessageText.count(missing.count, "more task")) right now",
+                    isRetryable: true)
+            case .rejected(let rejection, _): throw Self.workflowUnavailableError("\(rejection)")
+            case .unknownTaskTypes(let types, let nearest):
+                throw HandlerError(
+                    type: "unknown_task_type",
+                    message: "no node has a handler for \(types.joined(separator: ", "))"
+                        + (nearest.map { "; did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
+            case .closed: throw Self.workflowClosedError(workflow)
+            case .tooLarge:
+                throw HandlerError(
+                    type: "added_tasks_refused", message: WorkflowDraft.sizeLimitMessage, isRetryable: false)
+            }
+        }
+        throw Self.workflowUnavailableError("too many other requests are adding tasks to workflow \(workflow)")
+    }
+
+    private func isMissing(_ task: ChildTask, _ known: [String: TaskID]) -> Bool {
+        return known[task.ref] == nil
+    }
+
+    private func makeStep(
+        for task: ChildTask, among all: [ChildTask], _ missing: [ChildTask], _ known: [String: TaskID],
+        by parentAttempt: Assignment
+    ) -> WorkflowDraft.Step {
+        let spec = parentAttempt.spec
+        var taskSpec = TaskSpec(
+            type: task.taskType, payload: task.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
+            timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL)
+        taskSpec.fairnessKey = spec.fairnessKey
+        taskSpec.addedBy = parentAttempt.id
+        taskSpec.group = task.group
+        taskSpec.join = task.afterGroup.map { TaskSpec.Join(group: $0, onFailure: .fail) }
+        let parents = task.dependsOn.map { all[$0].ref }
+        taskSpec.dependencies.parents = parents.compactMap { known[$0] }
+        return WorkflowDraft.Step(
+            ref: task.ref, spec: taskSpec,
+            parents: parents.compactMap { ref in missing.firstIndex { $0.ref == ref } })
+    }
+
+    private func existingStepIDs(for tasks: [ChildTask], in id: TaskID) async throws(HandlerError) -> [String: TaskID] {
+        do { return try await workflowService.stepIDs(tasks.map(\.ref), of: id) } catch {
+            throw Self.handlerError(for: error, id)
+        }
+    }
+
+    private static func handlerError(for error: TaskLookupError, _ id: TaskID) -> HandlerError {
+        switch error {
+        case .archived, .expired, .unknown: workflowClosedError(id)
+        case .unavailable(let reason), .unconfirmed(let reason): workflowUnavailableError(reason)
+        }
+    }
+
+    private static func workflowClosedError(_ id: TaskID) -> HandlerError {
+        HandlerError(
+            type: "workflow_over",
+            message: "cannot add tasks to workflow \(id), because it is failing, was cancelled or has finished",
+            isRetryable: false)
+    }
+
+    private static func workflowUnavailableError(_ reason: String) -> HandlerError {
+        HandlerError(
+            type: "workflow_unavailable", message: "cannot add tasks to the workflow right now: \(reason)",
+            isRetryable: true)
+    }
+}

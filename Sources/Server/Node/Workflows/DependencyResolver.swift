@@ -1,0 +1,199 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Looks up and validates task dependencies across the cluster, and creates the tasks that represent awaited signals.
+struct DependencyResolver: Sendable {
+    let node: NodeContext
+
+    private var finder: TaskFinder { TaskFinder(node: node) }
+    private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node) }
+    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
+
+    /// Looks up the state of each parent, which must be distinct.
+    ///
+    /// First sends a batched request to the owner of the ledger that each ID refers to. These owners later notify this
+    /// node when unfinished parents finish. Parents that are not found there are searched for on all nodes and in the
+    /// registry.
+    func lookUpParents(_ parents: [TaskID]) async -> [(parent: TaskID, look: ParentLookup)] {
+        let view = node.view
+        var byOwner: [NodeName: [TaskID]] = [:]
+        var found: [TaskID: ParentLookup] = [:]
+        for parent in parents {
+            let ledger = view?.ledgers.first { TaskID.tag(of: $0.id) == parent.ledgerTag }
+            if let ledger { byOwner[ledger.primary.name, default: []].append(parent) }
+        }
+        let groups = byOwner.sorted { $0.key < $1.key }
+        await withTaskGroup(of: [(TaskID, ParentReply)].self) { group in
+            for (name, ids) in groups { group.addTask { [self] in await fetchParentStates(ids, from: name) } }
+            for await responses in group {
+                for (id, response) in responses {
+                    switch response {
+                    case .ended(let outcome): found[id] = .finished(outcome)
+                    case .unfinished: found[id] = .unfinished
+                    case .unknown: break
+                    }
+                }
+            }
+        }
+        var remainder = parents.filter { found[$0] == nil }[...]
+        while !remainder.isEmpty {
+            await withTaskGroup(of: (TaskID, ParentLookup).self) { group in
+                for id in remainder.prefix(Limits.concurrentParentLookups) {
+                    group.addTask { [self] in (id, await searchCluster(forParent: id)) }
+                }
+                for await (id, lookup) in group { found[id] = lookup }
+            }
+            remainder = remainder.dropFirst(Limits.concurrentParentLookups)
+        }
+        return parents.map { ($0, found[$0] ?? .unavailable("the lookup of task \($0) did not finish")) }
+    }
+
+    /// Fetches the states of `parents` from one owner. The result is incomplete or empty if the owner does not respond.
+    private func fetchParentStates(_ parents: [TaskID], from name: NodeName) async -> [(TaskID, ParentReply)] {
+        var all: [(TaskID, ParentReply)] = []
+        var remainder = parents[...]
+        while !remainder.isEmpty {
+            let part = Array(remainder.prefix(Limits.parentsPerPoll))
+            remainder = remainder.dropFirst(part.count)
+            guard
+                case .success(let responses) = await node.rpc.call(.parentStates, part, at: name, within: .seconds(2)),
+                responses.count == part.count
+            else { return all }
+            all += zip(part, responses)
+        }
+        return all
+    }
+
+    private func searchCluster(forParent id: TaskID) async -> ParentLookup {
+        switch await finder.findTask(id, wait: .zero, needsCurrentRun: true) {
+        case .found(let task):
+            ParentOutcome(task.status, result: task.inlineOrDetachedResult, failure: task.failure).map { .finished($0) }
+                ?? .unfinished
+        case .archived(let document):
+            ArchivedTask(document)?.outcome.map { .finished($0) }
+                ?? .unavailable("the record of task \(id) in Redis is corrupt")
+        case .expired: .finished(ParentOutcome(end: .lost))
+        case .unknown: .unknown
+        case .unavailable(let reason): .unavailable(reason)
+        }
+    }
+
+    /// Verifies that the dependencies of each spec exist, and creates a task for each signal that a spec waits for.
+    /// - Parameter isWanted: returns whether the spec at an index can still be accepted. No signal tasks are created
+    ///   for other specs.
+    /// - Returns: the rejections, by index of the spec.
+    func resolveDependencies(
+        of specs: inout [TaskSpec], where isWanted: (Int) -> Bool = { _ in true }
+    ) async -> [Int: SubmissionRejection] {
+        var rejections = await dependencyRejections(for: specs)
+        let waiting = specs.indices.filter { rejections[$0] == nil && !specs[$0].signals.isEmpty && isWanted($0) }
+        guard !waiting.isEmpty else { return rejections }
+        let wanted = waiting.flatMap { index in
+            // The expiry of an externally completed task has not started yet, so it does not limit the signal.
+            let time = specs[index].isExternalWait ? nil : specs[index].expiry
+            return specs[index].signals.map { TaskSpec.signal($0.name, awaitedFor: time) }
+        }
+        var found = await submitSignalTasks(wanted)[...]
+        for index in waiting {
+            let taskSignals = found.prefix(specs[index].signals.count)
+            found.removeFirst(taskSignals.count)
+            var ids: [TaskID] = []
+            for outcome in taskSignals {
+                switch outcome {
+                case .accepted(let task): ids.append(task.id)
+                case .rejected(let rejection): rejections[index] = rejection
+                }
+            }
+            if rejections[index] == nil { specs[index].resolveSignals(ids) }
+        }
+        return rejections
+    }
+
+    /// Resolves the dependencies of a workflow's steps.
+    /// - Returns: the first rejected step, or nil if all steps are valid.
+    func resolveDependencies(of draft: inout WorkflowDraft) async -> (step: Int, rejection: SubmissionRejection)? {
+        var specs = draft.steps.map(\.spec)
+        let rejections = await resolveDependencies(of: &specs)
+        for (step, spec) in specs.enumerated() { draft.steps[step].spec = spec }
+        return rejections.min { $0.key < $1.key }.map { ($0.key, $0.value) }
+    }
+
+    /// Submits the tasks that represent signals. Resubmitting a signal is harmless, so an unconfirmed submission is
+    /// reported as unavailable.
+    func submitSignalTasks(_ signals: [TaskSpec]) async -> [SubmissionOutcome] {
+        await keyRouter.submitKeyed(signals).map { outcome in
+            guard case .rejected(.unconfirmed) = outcome else { return outcome }
+            return .rejected(.unavailable("the node that owns the signal is not responding; try again"))
+        }
+    }
+
+    private func dependencyRejections(for specs: [TaskSpec]) async -> [Int: SubmissionRejection] {
+        func explicitParents(_ spec: TaskSpec) -> [(offset: Int, element: TaskID)] {
+            let signals = spec.signals.map(\.position)
+            return spec.dependencies.parents.enumerated().filter { !signals.contains($0.offset) }
+        }
+        var seen: Set<TaskID> = []
+        let parents = specs.flatMap { explicitParents($0) }.map { $0.element }.filter { seen.insert($0).inserted }
+        guard !parents.isEmpty else { return [:] }
+        let lookups = Dictionary(
+            await lookUpParents(parents).map { ($0.parent, $0.look) }, uniquingKeysWith: { first, _ in first })
+        var rejections: [Int: SubmissionRejection] = [:]
+        for (position, spec) in specs.enumerated() {
+            var unknown: [Int] = []
+            for (index, parent) in explicitParents(spec) {
+                switch lookups[parent] {
+                case .unknown, nil: unknown.append(index)
+                case .unavailable(let reason):
+                    rejections[position] = .unavailable(
+                        "cannot verify that dependency \(parent) exists: \(reason)")
+                case .finished(let outcome) where outcome.end == .lost: unknown.append(index)
+                case .finished, .unfinished: break
+                }
+            }
+            if !unknown.isEmpty { rejections[position] = .unknownParents(unknown) }
+        }
+        return rejections
+    }
+
+    /// Converts a suspension into the outcome to report to the owner, after creating a task for each awaited signal.
+    ///
+    /// - Returns: nil if the feature level cannot be raised or the signal tasks cannot be created now.
+    func attemptOutcome(for suspension: Suspension) async -> AttemptOutcome? {
+        if let violation = suspension.limitViolation {
+            return .failed(TaskFailure(type: "cannot_wait", message: violation, isRetryable: false))
+        }
+        switch await settingsService.raiseFeatureLevel() {
+        case nil: break
+        case .olderMember(let name):
+            let message = "\(name) runs an older version that cannot suspend tasks; upgrade it"
+            return .failed(TaskFailure(type: "older_member", message: message, isRetryable: true))
+        default: return nil
+        }
+        var suspension = suspension
+        let named = suspension.awaited.enumerated().compactMap { index, awaited in awaited.signal.map { (index, $0) } }
+        let signals = named.map { [delay = suspension.delay] in TaskSpec.signal($0.1, awaitedFor: delay) }
+        for ((index, _), outcome) in zip(named, signals.isEmpty ? [] : await submitSignalTasks(signals)) {
+            guard case .accepted(let task) = outcome else { return nil }
+            suspension.awaited[index].id = task.id
+        }
+        return .suspended(suspension)
+    }
+}
+
+/// The result of looking up a parent, that is, a task that other tasks depend on.
+enum ParentLookup: Sendable, Hashable {
+    case finished(ParentOutcome)
+    case unfinished
+    /// Every node that could have the task was queried, and none has it.
+    case unknown
+    /// A node that may have the task is unreachable.
+    case unavailable(String)
+}
+
+extension Limits {
+    /// The maximum number of parents that are searched for concurrently on all nodes.
+    static let concurrentParentLookups = 32
+}

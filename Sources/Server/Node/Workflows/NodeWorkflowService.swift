@@ -1,0 +1,165 @@
+import ApusPeers
+import ApusPrimitives
+import ApusService
+import ApusTaskExecution
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Extends and reads workflows, whichever node owns them.
+struct NodeWorkflowService: WorkflowService {
+    let node: NodeContext
+
+    private var components: NodeComponents { node.components }
+    private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
+    private var finder: TaskFinder { TaskFinder(node: node) }
+    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
+    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
+    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
+
+    func extendWorkflow(_ id: TaskID, with more: WorkflowDraft) async throws(TaskLookupError)
+        -> WorkflowExtensionOutcome
+    {
+        let known = await typeService.submittableTypes(including: more.taskTypes)
+        let unknown = more.taskTypes.subtracting(known).sorted()
+        if let first = unknown.first {
+            return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
+        }
+        if more.hasCallbacks, !node.configuration.signsCallbacks { return .rejected(.callbackUnsigned, step: nil) }
+        if more.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
+            return .rejected(rejection, step: nil)
+        }
+        var more = more
+        if let (step, rejection) = await dependencyResolver.resolveDependencies(of: &more) {
+            return .rejected(rejection, step: step)
+        }
+        let owner: NodeName
+        switch await finder.findTask(id, wait: .zero) {
+        case .found(let snapshot): owner = snapshot.owner ?? node.name
+        case .archived, .expired: return .closed
+        case .unknown: throw .unknown
+        case .unavailable(let reason): throw .unavailable(reason)
+        }
+        let view = node.view
+        let ledgers = view?.ledgers.filter { $0.primary.name == owner } ?? []
+        // A restored or adopted workflow is not in the ledger that its id names.
+        guard let ledger = (ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag } ?? ledgers.first)?.id else {
+            throw .unavailable("the workflow is moving to another node; try again")
+        }
+        let ids = await components.queue.makeIDs(for: ledger, count: more.steps.count)
+        var request = WorkflowExtensionRequest(workflow: id, ids: ids, specs: more.specs(of: id, ids: ids))
+        request.isLastPart = more.isLastPart
+        switch await node.rpc.call(.extendWorkflow, request, at: owner, within: .seconds(5)) {
+        case .success(.done): return .accepted(ids)
+        case .success(.unknown): throw .unavailable("the workflow is moving to another node; try again")
+        case .success(.closed): return .closed
+        case .success(.duplicateRef): return .refConflict
+        case .success(.tooLarge): return .tooLarge
+        case .success(.full):
+            return .rejected(.full(retryAfter: await components.queue.retryAfter(more.steps.map(\.spec))), step: nil)
+        case .failure(let error) where error.mayHaveArrived:
+            throw .unconfirmed("the workflow's owner, \(owner), did not respond in time; the tasks may have been added")
+        case .failure(let error):
+            throw .unavailable(
+                "cannot reach the workflow's owner, \(owner) (\(error.explanation)); no tasks were added")
+        }
+    }
+
+    func workflow(_ id: TaskID) async throws(TaskLookupError) -> WorkflowSnapshot {
+        do throws(TaskLookupError) {
+            let (records, _, owner) = try await finder.queryOwner(of: id, workflowRecords)
+            let view = node.view
+            let workflow = WorkflowSnapshot(records, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
+            guard let workflow else { throw .unknown }
+            return workflow
+        } catch .archived(let document) where ArchivedTask.members(of: document)?["progress"] == nil {
+            // The archived document describes a plain task, not a workflow.
+            throw .unknown
+        }
+    }
+
+    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(TaskLookupError) -> [String: TaskID] {
+        var found: [String: TaskID] = [:]
+        for part in refs.filter({ $0.utf8.count <= Limits.nameBytes }).parts(within: .refs, cost: \.utf8.count) {
+            let (ids, _, _) = try await finder.queryOwner(of: workflow) { _, owner in
+                let request = GroupedStepsRequest(workflow: workflow, refs: Array(part))
+                let response = await node.rpc.call(.groupedSteps, request, at: owner, within: .seconds(2))
+                return node.valueOrLog(response, at: .request, "the request to the workflow's owner will be retried")
+                    ?? nil
+            }
+            for (ref, id) in zip(part, ids) { found[ref] = id }
+        }
+        return found
+    }
+
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage {
+        let snapshot = try await finder.findTask(task, wait: .zero).get()
+        guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow,
+            await !settingsService.hasLowerFeatureLevel(snapshot.owner, than: Limits.waitsFeatureLevel)
+        else {
+            let taskSpec = zip(snapshot.spec.dependencies.parents, snapshot.parents)
+            return ParentPage(parents: taskSpec.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
+        }
+        let (page, _, _) = try await finder.queryOwner(of: root) { workflow, owner -> ParentPage?? in
+
+            let request = ParentPageRequest(task: task, cursor: cursor)
+            let response = await node.rpc.call(.pagedParents, request, at: owner, within: .seconds(2))
+            let reported: ParentPage?? = node.valueOrLog(
+                response, at: .request, "the request to the workflow's owner will be retried")
+            if case .some(nil) = reported, workflow.status.isFinal { return .some(nil) }
+            guard case .some(.some(let page)) = reported else { return nil }
+            return .some(page)
+        }
+        guard let page else { throw .expired }
+        return page
+    }
+
+    private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
+        guard task.spec.isWorkflow else { return [] }
+        return node.valueOrLog(
+            await node.rpc.call(.workflow, task.id, at: owner, within: .seconds(2)), at: .request,
+            "the request to the workflow's owner will be retried") ?? nil
+    }
+
+    func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress] {
+        let owned = Dictionary(grouping: workflows) { $0.owner ?? node.name }
+        var progress = await concurrentMap(owned.keys.sorted()) { [self] owner in
+            await fetchWorkflowProgress(from: owner, for: (owned[owner] ?? []).map(\.id))
+        }.flatMap(\.self)
+        let kinds = progress.flatMap(\.blockers).filter { $0.reason == .free }.map(\.kind)
+        let unserved = await waitReasons.unservedKinds(among: Set(kinds))
+        for index in progress.indices {
+            progress[index].blockers =
+                progress[index].blockers.map { blocker in
+                    guard blocker.reason == .free, unserved.contains(blocker.kind) else { return blocker }
+                    return WorkflowBlocker(
+                        .unserved, task: blocker.task, name: blocker.name, taskType: blocker.taskType,
+                        queue: blocker.queue,
+                        text: "no worker for type \(blocker.taskType) in queue \(blocker.queue)")
+                }.worstFirst
+        }
+        return Dictionary(progress.map { ($0.id, $0) }, uniquingKeysWith: { first, _ in first })
+    }
+
+    /// Fetches the progress of workflows from one owner in batches, and stops at the first batch that fails.
+    private func fetchWorkflowProgress(from owner: NodeName, for ids: [TaskID]) async -> [WorkflowProgress] {
+        guard await node.rpc.peerSupports(owner) else { return [] }
+        var progress: [WorkflowProgress] = []
+        for start in stride(from: 0, to: ids.count, by: Limits.workflowsPerProgressRequest) {
+            let part = Array(ids[start...].prefix(Limits.workflowsPerProgressRequest))
+            let response = await node.rpc.call(.workflowProgress, part, at: owner, within: .seconds(2))
+            guard
+                let reported = node.valueOrLog(
+                    response, at: .request, "the workflow list omits the step details of some workflows")
+            else {
+                break
+            }
+            progress += reported
+        }
+        return progress
+    }
+}
+
+extension WorkflowBlocker {
+    fileprivate var kind: TaskKind { TaskKind(queue: queue, type: taskType) }
+}

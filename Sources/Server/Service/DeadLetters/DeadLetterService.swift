@@ -1,0 +1,20 @@
+public import ApusPrimitives
+
+/// Groups errors and dead letters, retries or purges dead letters in bulk, and counts the outcomes of retries.
+public protocol DeadLetterService: Sendable {
+    /// Retries or purges the matching dead letters in the whole cluster.
+    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeOutcome
+
+    /// Returns the matching dead letters, grouped by similarity.
+    func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview
+
+    /// Returns errors grouped by cause, limited to the query's queue and task type if these are set.
+    func errorGroups(matching query: TaskQuery) async -> ErrorOverview
+
+    /// Groups tasks that were just retried individually, so that `outcome(of:)` can count them. Returns nil if `ids` is
+    /// empty.
+    func trackRetry(of ids: [TaskID]) async -> RetryID?
+
+    /// Counts the tasks of a retry by their current status.
+    func outcome(of retry: RetryID) async -> RetryOutcome
+}

@@ -1,0 +1,29 @@
+public import ApusPrimitives
+
+/// Reports the current state of the cluster, its queues and its workers.
+public protocol MonitoringService: Sendable {
+    /// Returns the application problems that need attention, such as a task type without a worker.
+    func alerts() async -> AlertReport
+
+    func workerList() async -> WorkerList
+
+    func queueSummaries() async -> [QueueSummary]
+
+    /// Estimates how many slots the workload of the last minute needs.
+    func scalingReport(at now: Timestamp) async -> ScalingReport
+
+    func clusterReport() async -> ClusterReport
+
+    /// Returns live statistics of the cluster. The response is small enough to be requested several times a second.
+    func liveStats() async -> ClusterLiveStats
+
+    /// Returns each node's per-second samples of the last `seconds`, which must not exceed `Limits.statsSamples`.
+    func recentSamples(seconds: Int) async -> ClusterSamples
+
+    /// Returns the HTTP addresses of all members, including departed ones. A web page served by any of them may send
+    /// requests to this node.
+    func clientAddresses() async -> [Address]
+
+    /// Returns the metrics of this node only.
+    func metrics() async -> [Metric]
+}

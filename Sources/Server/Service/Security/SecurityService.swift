@@ -1,0 +1,22 @@
+/// Provides the data for checking API tokens, and reports on unauthenticated clients and cluster keys.
+public protocol SecurityService: Sendable {
+    /// The API token rules of this node's latest view, which may date from before a restart. Nil if the node has no
+    /// view. This property is read for every request.
+    var tokenRules: TokenRules? { get }
+
+    /// Whether this node holds a permit, which guarantees that it knows every confirmed change of the settings.
+    var hasLatestSettings: Bool { get }
+
+    /// Returns a member that prevents the use of API tokens, or nil if all members can read a view that contains
+    /// tokens.
+    func upgradeBlockerForTokens() async -> UpgradeBlocker?
+
+    /// Records for one hour that `host` sent a request without an API token.
+    func recordUnauthenticatedRequest(from host: String)
+
+    /// Returns the hosts that sent any node a request without an API token in the last hour.
+    func unauthenticatedClients() async -> UnauthenticatedClientReport
+
+    /// Reports which members have which cluster keys. Returns nil if this node has not joined a cluster yet.
+    func clusterKeyReport() async -> ClusterKeyReport?
+}

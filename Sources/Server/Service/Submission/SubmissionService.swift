@@ -1,0 +1,16 @@
+public import ApusTaskLedger
+
+/// Accepts tasks and workflows. A node that cannot store a submission itself forwards it to another node.
+public protocol SubmissionService: Sendable {
+    /// Submits tasks, each of which is accepted or rejected independently. Returns once every task is either rejected,
+    /// or durable on its owner and on all backup replicas in the view.
+    ///
+    /// - Returns: one outcome per spec, in the same order.
+    func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome]
+
+    /// Whether this node can sign webhooks, and therefore accepts tasks with a `callback_url`.
+    var signsCallbacks: Bool { get }
+
+    /// Submits a workflow atomically: either all of its tasks are accepted, or none.
+    func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome
+}

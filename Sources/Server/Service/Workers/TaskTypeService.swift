@@ -1,0 +1,18 @@
+/// Lists, declares and deletes the task types that the cluster accepts.
+public protocol TaskTypeService: Sendable {
+    /// The task types that have handlers and that clients can therefore submit, in ascending order.
+    var names: [String] { get }
+
+    /// Returns a report for each known task type, sorted by name.
+    func taskTypeReports() async -> [TaskTypeReport]
+
+    /// Declares task types, so that the cluster accepts tasks of these types before any worker has served them.
+    ///
+    /// - Returns: false if the limit on task types does not allow all of them.
+    func declareTaskTypes(_ types: [String]) async -> Bool
+
+    /// Stops accepting tasks of a type that workers have served, until a worker serves the type again.
+    ///
+    /// - Returns: false if no worker has served the type.
+    func deleteTaskType(_ name: String) async -> Bool
+}

@@ -1,0 +1,28 @@
+public import ApusTaskLedger
+
+/// Leases tasks to workers, and records their progress and outcomes.
+public protocol WorkerService: Sendable {
+    /// Leases tasks to a worker, which is a process outside the cluster that runs them.
+    func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse
+
+    /// Records the outcomes of a worker's attempts, and returns once they are committed.
+    ///
+    /// - Returns: one verdict per outcome, in the same order.
+    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict]
+
+    /// Records outcomes like `reportOutcomes(_:)`, and leases new tasks if their leases can share a commit with the
+    /// outcomes. If no tasks are returned, the worker can get them from `leaseTasks(_:)`.
+    func reportOutcomes(
+        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
+    ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask])
+
+    /// Renews leases so that they expire after `leaseDuration` without contact from the worker.
+    ///
+    /// - Returns: the leases that the worker no longer holds, or nil if an owner is unreachable.
+    func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]?
+
+    /// Records the progress and the checkpoint of a worker's attempt. Returns once the update is committed.
+    ///
+    /// - Returns: nil if the task's owner is unreachable.
+    func reportProgress(_ update: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response?
+}
