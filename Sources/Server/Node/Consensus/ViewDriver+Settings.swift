@@ -19,8 +19,8 @@ struct ViewWaiter {
 }
 
 /// Changes the cluster settings. The node that receives a change sends it to the voters as evidence, and repeats it
-/// until it installs a view that records the change. `NodeSettingsService.changeSettings` then waits for the other nodes to
-/// install that view.
+/// until it installs a view that records the change. `NodeSettingsService.changeSettings` then waits for the other
+/// nodes to install that view.
 extension ViewDriver {
     /// Proposes a settings change. `completion` is called once, on the event loop.
     func changeSettings(_ operation: SettingsOperation, _ completion: @escaping @Sendable (SettingsOutcome) -> Void) {

@@ -21,8 +21,8 @@ struct WaitReasonResolver: Sendable {
     /// Returns the kinds that no node or worker serves. Other nodes are queried only if this node does not serve all of
     /// the kinds itself.
     func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
-        let takenQueues = node.configuration.servedQueues
-        let others = kinds.filter { !components.slots.serves($0.type) || !takenQueues.includesQueue($0.queue) }
+        let servedQueues = node.configuration.servedQueues
+        let others = kinds.filter { !components.slots.serves($0.type) || !servedQueues.includesQueue($0.queue) }
         return others.isEmpty ? [] : unservedKinds(among: others, from: await fanOut.collectStatuses())
     }
 
@@ -46,7 +46,7 @@ struct WaitReasonResolver: Sendable {
     /// served, the request includes the unserved kinds.
     ///
     /// - Returns: the request, and the nodes for which the served types are unknown.
-    func listRequest(_ query: TaskQuery, limit: Int) async -> (request: ListRequest, unsure: [NodeName]) {
+    func listRequest(_ query: TaskQuery, limit: Int) async -> (request: ListRequest, uncertainNodes: [NodeName]) {
         var request = ListRequest(query, limit: limit)
         guard let reason = query.waiting, reason.mayBeUnserved || reason == .unserved else { return (request, []) }
         let statuses = await fanOut.collectStatuses()

@@ -58,7 +58,7 @@ struct LargeResultClient: Sendable {
 
     private func fetchFromHolders(
         _ id: ResultID, _ result: DetachedResult
-    ) async -> (result: LoadedResult, isDoubtful: Bool) {
+    ) async -> (result: LoadedResult, hasBadReplica: Bool) {
         await components.results.beginLoad(on: node.loop)
         var loaded: [UInt8]?
         var isAnyHolderUnreachable = false

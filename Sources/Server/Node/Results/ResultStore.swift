@@ -15,8 +15,8 @@ import DequeModule
 ///
 /// The same maintenance run repairs the results of this node's own tasks. If a holder has left, is draining or has
 /// restarted with an empty disk, the result is copied to another node and the ledger is updated
-/// (`LargeResultClient.repairResult`). Replicas are also verified against their checksums periodically (`ScrubPlan`), and a
-/// corrupt or missing replica is replaced in the same way.
+/// (`LargeResultClient.repairResult`). Replicas are also verified against their checksums periodically (`ScrubPlan`),
+/// and a corrupt or missing replica is replaced in the same way.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class ResultStore: @unchecked Sendable {

@@ -1,6 +1,4 @@
-import ApusPeers
 import ApusPrimitives
-import ApusService
 import ApusWire
 import Synchronization
 

@@ -3,7 +3,6 @@ import ApusSecurity
 import ApusService
 import ApusViews
 import ApusWire
-import Synchronization
 
 /// Provides the HTTP server with the data for checking API tokens, and reports which members have which cluster keys.
 /// Tokens are stored in the cluster's settings, and change in the same way.
@@ -54,34 +53,6 @@ struct NodeSecurityService: SecurityService {
     }
 }
 
-/// The hosts that sent this node a request without an API token in the last hour. Thread-safe.
-final class UnauthenticatedHosts: Sendable {
-    private let seen = Mutex(
-        Table<String, Instant>(
-            "hosts_without_token", limit: Limits.unauthenticatedHosts, age: .seconds(3600), whenFull: .dropOldest))
-
-    func recordRequest(_ host: String, at now: Instant) {
-        seen.withLock { seen in
-            // Update an entry at most every 10 s, because a write costs more than a read.
-            if let last = seen.value(of: host, at: now), now - last < .seconds(10) { return }
-            seen.set(host, to: now, at: now)
-        }
-    }
-
-    func hosts(at now: Instant) -> [String] { seen.withLock { $0.unexpiredEntries(at: now).map(\.key) } }
-    func tableStats(at now: Instant) -> TableStats { seen.withLock { $0.stats(at: now) } }
-}
-
-extension Call {
-    static var unauthenticatedHosts: Call<Void, [String]> {
-        let host = Codec<String>({ $0.writeString($1) }, { try $0.readString(upTo: 255, "host") })
-        let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, "hosts")
-        return .init(.tokenless, from: .members, .none, hosts, in: \.fence) { fence, _, _ in
-            fence.node.tokenless.hosts(at: fence.node.now)
-        }
-    }
-}
-
 extension OwnedQueue {
     /// A warning for each API token that expires soon. Short-lived tokens are omitted, because they are meant to
     /// expire.
@@ -98,6 +69,5 @@ extension OwnedQueue {
 }
 
 extension Limits {
-    fileprivate static let unauthenticatedHosts = 1000
     fileprivate static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
 }

@@ -5,9 +5,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Cancellations and changes, which this node forwards to the owners of the tasks, and the histories of tasks.
+/// Cancellations and changes, which this node forwards to the owners of the tasks.
 extension NodeTaskService {
-    private var explainer: TaskExplainer { TaskExplainer(node: node) }
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
 
     func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
@@ -92,33 +91,6 @@ extension NodeTaskService {
             // again.
             next: responses.compactMap(\.stoppedAt).max(), missing: missing)
     }
-
-    func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis {
-        let (inspection, _, owner) = try await finder.queryOwner(of: id) { await finder.inspectTask(id, at: $1) }
-        let record = inspection.record
-        let snapshot = TaskSnapshot(
-            record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
-        var explanation = await explainer.explainTask(inspection, snapshot, owner)
-        explanation.waiting = await waitReasons.waitReason(inspection.cause, of: snapshot)
-        return TaskDiagnosis(
-            task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
-            truncatedCount: Int(record.history.truncatedCount), explanation: explanation)
-    }
-
-    /// Reconstructs a task's earlier state. The history comes from the owner, and the immutable fields and the result
-    /// come from the current snapshot.
-    func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup {
-        let (inspection, present, _) = try await finder.queryOwner(of: id) { await finder.inspectTask(id, at: $1) }
-        let (now, wallClock) = (node.now, node.timestamp.milliseconds)
-        let historicalState = inspection.record.state(at: time) {
-            Timestamp(milliseconds: wallClock + ($0 - now).milliseconds)
-        }
-        switch historicalState {
-        case .found(let state): return .found(present.as(state))
-        case .notAccepted: return .notAccepted(at: id.createdAt)
-        case .notRetained(let since): return .notRetained(since: since)
-        }
-    }
 }
 
 extension TaskChange {
@@ -129,20 +101,5 @@ extension TaskChange {
         case .retryWithPayloads(let payloads): payloads
         case .change, .purge, .completeExternally: nil
         }
-    }
-}
-
-extension TaskSnapshot {
-    /// Returns this snapshot as it was in an earlier state.
-    fileprivate func `as`(_ state: HistoricalTaskState) -> TaskSnapshot {
-        let isLast = state.status == status && state.run == run && state.finishedAt == finishedAt
-        var earlier = TaskSnapshot(
-            id: id, spec: spec, status: state.status, owner: nil, attempt: state.attempt, run: state.run,
-            interruptions: state.interruptions, worker: state.worker, createdAt: createdAt,
-            startedAt: state.startedAt, finishedAt: state.finishedAt, dueAt: state.due,
-            result: isLast ? result : nil, failure: state.failure, isCancelRequested: state.isCancelRequested,
-            duplicatesDiscarded: isLast ? duplicatesDiscarded : 0)
-        earlier.spec.priority = state.priority
-        return earlier
     }
 }

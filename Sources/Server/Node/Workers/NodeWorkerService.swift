@@ -25,7 +25,7 @@ struct NodeWorkerService: WorkerService {
     }
 
     /// Serves a lease request. `leaseTasks(_:)` wraps this function to record the worker's presence for monitoring.
-    func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
+    private func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
         if let reason = await healthService.notReadyReason() { return .unavailable(reason) }
         var request = request
         let known = await components.workerRequests.registerServedTypes(
@@ -105,7 +105,7 @@ struct NodeWorkerService: WorkerService {
 
     func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
         guard !outcomes.isEmpty else { return [] }
-        var reports: [(place: Int, report: WorkerReport)] = []
+        var reports: [(position: Int, report: WorkerReport)] = []
         var verdicts = [LeaseVerdict](
             repeating: .unavailable("the task's owner is unreachable; resend the same request"),
             count: outcomes.count)
@@ -147,10 +147,10 @@ struct NodeWorkerService: WorkerService {
     ///
     /// - Returns: the reports for which no owner returned a verdict.
     private func sendOutcomesToOwners(
-        _ reports: [(place: Int, report: WorkerReport)], _ verdicts: inout [LeaseVerdict]
-    ) async -> [(place: Int, report: WorkerReport)] {
+        _ reports: [(position: Int, report: WorkerReport)], _ verdicts: inout [LeaseVerdict]
+    ) async -> [(position: Int, report: WorkerReport)] {
         guard let view = node.view else { return reports }
-        var remaining: [(place: Int, report: WorkerReport)] = []
+        var remaining: [(position: Int, report: WorkerReport)] = []
         let owners = Dictionary(grouping: reports) { view.ledger($0.report.report.attempt.ledger)?.primary.name }
         // A ledger is deleted only when it has no unfinished tasks, so these outcomes are obsolete.
         for (position, report) in owners[nil] ?? [] {

@@ -17,7 +17,7 @@ struct DependencyResolver: Sendable {
     /// First sends a batched request to the owner of the ledger that each ID refers to. These owners later notify this
     /// node when unfinished parents finish. Parents that are not found there are searched for on all nodes and in the
     /// registry.
-    func lookUpParents(_ parents: [TaskID]) async -> [(parent: TaskID, look: ParentLookup)] {
+    func lookUpParents(_ parents: [TaskID]) async -> [(parent: TaskID, lookup: ParentLookup)] {
         let view = node.view
         var byOwner: [NodeName: [TaskID]] = [:]
         var found: [TaskID: ParentLookup] = [:]
@@ -139,7 +139,7 @@ struct DependencyResolver: Sendable {
         let parents = specs.flatMap { explicitParents($0) }.map { $0.element }.filter { seen.insert($0).inserted }
         guard !parents.isEmpty else { return [:] }
         let lookups = Dictionary(
-            await lookUpParents(parents).map { ($0.parent, $0.look) }, uniquingKeysWith: { first, _ in first })
+            await lookUpParents(parents).map { ($0.parent, $0.lookup) }, uniquingKeysWith: { first, _ in first })
         var rejections: [Int: SubmissionRejection] = [:]
         for (position, spec) in specs.enumerated() {
             var unknown: [Int] = []

@@ -97,8 +97,8 @@ struct NodeWorkflowService: WorkflowService {
         guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow,
             await !settingsService.hasLowerFeatureLevel(snapshot.owner, than: Limits.waitsFeatureLevel)
         else {
-            let taskSpec = zip(snapshot.spec.dependencies.parents, snapshot.parents)
-            return ParentPage(parents: taskSpec.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
+            let parents = zip(snapshot.spec.dependencies.parents, snapshot.parents)
+            return ParentPage(parents: parents.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
         }
         let (page, _, _) = try await finder.queryOwner(of: root) { workflow, owner -> ParentPage?? in
 

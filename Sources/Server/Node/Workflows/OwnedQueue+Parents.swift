@@ -36,7 +36,7 @@ extension OwnedQueue {
         }
     }
 
-    private func handleParentLookups(_ found: [(parent: TaskID, look: ParentLookup)]) {
+    private func handleParentLookups(_ found: [(parent: TaskID, lookup: ParentLookup)]) {
         for (parent, look) in found {
             switch look {
             case .finished(let outcome): owner.handleParentOutcome(parent, outcome, timestamp: node.timestamp)
