@@ -154,7 +154,7 @@ let package = Package(
             settings: singleObject),
         target(
             "Server/APIReports",
-            ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService", "ApusAPIModel"],
+            ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService", "ApusAPIModel", logging],
             settings: unoptimized),
         target(
             "Server/HTTPAPI",

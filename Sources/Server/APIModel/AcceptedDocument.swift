@@ -75,3 +75,20 @@ extension AcceptedDocument.Durability: JSONWritable {
         }
     }
 }
+
+extension Schemas {
+    package static let accepted = object(
+        [
+            "id": uuid, "status": status, "task_type": string, "queue": string, "priority": count,
+            "node": described(string, "The node that owns the task."),
+            "durability": object([
+                "level": described(
+                    stringEnum(["replicated", "degraded", "local"]),
+                    "`replicated` if all replicas were written, `degraded` if fewer were, or `local` if the cluster is configured for one replica."
+                ),
+                "holders": described(array(string), "The nodes that store the task, starting with the owner."),
+            ]), "created_at": time,
+            "taken_in": described(
+                boolean, "Present with `unique`: whether the submission was merged into an existing task."),
+        ], optional: ["taken_in"])
+}

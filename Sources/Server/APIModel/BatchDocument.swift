@@ -54,3 +54,16 @@ extension BatchDocument.Result: Decodable, JSONWritable {
         }
     }
 }
+
+extension Schemas {
+    package static let batchResult = object([
+        "accepted": count, "rejected": count,
+        "durability": described(
+            nullable(stringEnum(["replicated", "degraded", "local"])),
+            "The lowest durability level among the accepted tasks."),
+        "results": array([
+            "oneOf": [object(["id": uuid]), object(["error": reference("Problem")])],
+            "description": "One entry per task, in request order. Error pointers are relative to the task.",
+        ]),
+    ])
+}

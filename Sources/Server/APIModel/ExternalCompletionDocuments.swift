@@ -3,7 +3,7 @@ public import ApusTaskLedger
 
 extension TaskDocument {
     /// A task's deduplication key, and the number of submissions whose payloads were merged into the task.
-    public struct Unique: EncodedDocument {
+    public struct Unique: Hashable, Sendable, Decodable, JSONWritable {
         public var key: String
         /// How a duplicate submission is merged: `keep`, `replace` or `append`.
         public var onRepeat: String
@@ -20,16 +20,26 @@ extension TaskDocument {
             onRepeat = unique.onRepeat.name
             requests = Int(unique.count)
         }
+
+        public func write(to json: inout JSONWriter) {
+            json.writeObject(CodingKeys.self) { object in
+                object.put(.key, key)
+                object.put(.onRepeat, onRepeat)
+                object.put(.requests, requests)
+            }
+        }
     }
 }
 
 /// The response to a request that completes or fails a waiting task, or sends a signal.
-public struct ExternalCompletionDocument: EncodedDocument {
-    public var id: TaskID
+public struct ExternalCompletionDocument: ResponseDocument {
+    @Field("id") public var id: TaskID
     /// The task's final status.
-    public var status: String
-    /// True if this request finished the task, and false if the task had already finished.
+    @Field("status", schema: Schemas.status) public var status: String
+    @Field("recorded", "False if the task had already finished, so this request had no effect.")
     public var recorded: Bool
+
+    public init() {}
 
     public init(id: TaskID, status: TaskStatus, isRecorded: Bool) {
         self.id = id
@@ -39,17 +49,13 @@ public struct ExternalCompletionDocument: EncodedDocument {
 }
 
 /// The response body of `POST /api/files`.
-public struct FileDocument: EncodedDocument {
-    public var id: TaskID
-    public var bytes: Int
-    public var contentType: String
-    public var expiresAt: Timestamp
+public struct FileDocument: ResponseDocument {
+    @Field("id") public var id: TaskID
+    @Field("bytes") public var bytes: Int
+    @Field("content_type") public var contentType: String
+    @Field("expires_at") public var expiresAt: Timestamp
 
-    enum CodingKeys: String, CodingKey {
-        case id, bytes
-        case contentType = "content_type"
-        case expiresAt = "expires_at"
-    }
+    public init() {}
 
     public init(id: TaskID, _ file: StoredFile, expiresAt: Timestamp) {
         self.id = id
@@ -81,4 +87,8 @@ public struct ParentPageDocument: Sendable, JSONWritable {
             object.put(.next, page.next)
         }
     }
+}
+
+extension Schemas {
+    package static let parentPage = object(["parents": array(parent), "next_cursor": nullable(uuid)])
 }

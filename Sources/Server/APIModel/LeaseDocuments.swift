@@ -1,7 +1,6 @@
 public import ApusPrimitives
 public import ApusService
 public import ApusTaskLedger
-public import ApusViews
 
 /// The response body of `POST /api/leases`.
 public struct LeasesDocument: Sendable, JSONWritable {
@@ -192,88 +191,50 @@ public struct RecordedProgressDocument: Sendable, JSONWritable {
     }
 }
 
-/// The response body of `GET /api/task-types`.
-public struct TaskTypesDocument: Sendable, JSONWritable {
-    private let types: [TaskTypeReport]
+extension Schemas {
+    package static let lease = described(string, "An opaque lease ID. Send it back unchanged.")
 
-    public init(_ types: [TaskTypeReport]) { self.types = types }
+    package static let leases = object([
+        "leases": array(
+            object([
+                "lease": lease,
+                "task": object(
+                    [
+                        "id": uuid, "task_type": string, "queue": string, "priority": count,
+                        "payload": described([:], "The payload, exactly as submitted."), "run": count, "attempt": count,
+                        "token": described(
+                            string,
+                            "The fencing token. Pass it to external systems so that they can reject stale attempts. To order two tokens, compare their numeric parts from left to right."
+                        ),
+                        "timeout": described(number, "Time limit for this attempt, in seconds."),
+                        "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,
+                        "submitted_by": nullable(string), "parents": array(["type": "object"]),
+                        "checkpoint": described([:], "The checkpoint saved by an earlier attempt."),
+                        "awaited": described(
+                            array(parent),
+                            "The tasks and signals that earlier attempts waited for, with their results or errors."),
+                        "paged_parents": described(
+                            boolean,
+                            "True if the full list of dependencies must be fetched from /api/tasks/{id}/parents."),
+                        "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
+                    ], optional: ["awaited", "paged_parents"]),
+            ])),
+        "stop": described(
+            array(object(["lease": lease, "reason": stringEnum(StoppedLease.Reason.allCases.map(\.name))])),
+            "Leases whose tasks the worker should stop."), "outcomes": array(reference("LeaseVerdict")),
+    ])
 
-    private enum CodingKeys: String, CodingKey { case types = "task_types" }
+    package static let leaseVerdict = object([
+        "lease": lease,
+        "recorded": described(
+            boolean,
+            "False if the report was ignored because the task had already finished or was leased to another worker."),
+        "status": described(nullable(status), "The task's status. Null if the task is no longer stored."),
+        "next_attempt_at": nullable(time),
+        "error": described(nullable(reference("Problem")), "Set if the report could not be confirmed. Send it again."),
+    ])
 
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { $0.put(.types, types.map(TaskTypeDocument.init)) }
-    }
-}
+    package static let extendedLease = object(["lease": lease, "lease_seconds": number])
 
-private struct TaskTypeDocument: JSONWritable {
-    let type: TaskTypeReport
-
-    init(_ type: TaskTypeReport) { self.type = type }
-
-    private enum CodingKeys: String, CodingKey {
-        case name, nodes, settings, breakers, running, recent
-        case workersSince = "workers_since"
-        case declaredAt = "declared_at"
-    }
-
-    func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.name, type.name)
-            object.put(.nodes, type.nodes.map(\.rawValue))
-            object.put(.workersSince, type.lastServedAt)
-            object.put(.declaredAt, type.declaredAt)
-            object.put(.settings, TypeSettingsDocument(type.settings))
-            object.put(.breakers, type.breakers.map { BreakerDocument(node: $0.node, until: $0.until) })
-            object.put(.running, type.stats?.running ?? 0)
-            object.put(.recent, type.stats.map(TaskTypeStatsDocument.Recent.init))
-        }
-    }
-}
-
-private struct BreakerDocument: JSONWritable {
-    let node: NodeName
-    let until: Timestamp?
-
-    private enum CodingKeys: String, CodingKey { case node, state, until }
-
-    func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.node, node.rawValue)
-            object.put(.state, until == nil ? "half_open" : "open")
-            object.put(.until, until)
-        }
-    }
-}
-
-/// The settings of a task type, as returned by `PATCH /api/task-types/{type}`.
-public struct TypeSettingsDocument: Sendable, JSONWritable {
-    private let settings: TypeSettings
-
-    public init(_ settings: TypeSettings) { self.settings = settings }
-
-    private enum CodingKeys: String, CodingKey {
-        case endpoint, breaker
-        case concurrency = "concurrency_per_node"
-    }
-
-    private struct Breaker: JSONWritable {
-        let breaker: TypeSettings.Breaker
-
-        private enum CodingKeys: String, CodingKey { case failures, cooldown = "rest" }
-
-        func write(to json: inout JSONWriter) {
-            json.writeObject(CodingKeys.self) { object in
-                object.put(.failures, breaker.failures)
-                object.put(.cooldown, Double(breaker.cooldown) / 1000)
-            }
-        }
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.endpoint, settings.endpoint)
-            object.put(.concurrency, settings.concurrency)
-            object.put(.breaker, settings.breaker.map(Breaker.init))
-        }
-    }
+    package static let recordedProgress = object(["lease": lease])
 }

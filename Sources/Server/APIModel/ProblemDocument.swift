@@ -78,3 +78,12 @@ extension ProblemDocument.Item: JSONWritable {
         }
     }
 }
+
+extension Schemas {
+    package static let problem = object(
+        [
+            "type": string, "title": string, "status": count, "detail": string,
+            "errors": array(object(["pointer": string, "detail": string])), "id": uuid,
+            "offset": described(count, "For malformed JSON, the byte offset of the syntax error."),
+        ], optional: ["errors", "id", "offset"])
+}

@@ -1,61 +1,54 @@
-public import ApusPrimitives
+import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 public import ApusViews
 
 /// The response body of `GET /api/queues`.
-public struct QueuesDocument: Hashable, Sendable, Decodable, JSONWritable {
-    public var queues: [QueueDocument]
-    /// The number of seconds after which a waiting task gains one priority level.
+public struct QueuesDocument: ResponseDocument {
+    @Field("queues") public var queues: [QueueDocument]
+    @Field("aging_seconds", "A waiting task gains one priority level each time this many seconds pass.")
     public var agingSeconds: Double
-    /// The starvation limit that results from aging: a task can only be overtaken by tasks that arrived at most this
-    /// many seconds later.
+    @Field(
+        "overtaken_at_most_seconds",
+        "Starvation limit: a task that arrives more than this many seconds after a waiting task cannot start ahead of it."
+    )
     public var overtakenSeconds: Double
 
-    enum CodingKeys: String, CodingKey {
-        case queues
-        case agingSeconds = "aging_seconds"
-        case overtakenSeconds = "overtaken_at_most_seconds"
-    }
+    public init() {}
 
     public init(_ queues: [QueueSummary]) {
         self.queues = queues.map(QueueDocument.init)
         agingSeconds = Limits.agingWeight.secondsValue
         overtakenSeconds = (Limits.agingWeight * 9).secondsValue
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.queues, queues)
-            object.put(.agingSeconds, agingSeconds)
-            object.put(.overtakenSeconds, overtakenSeconds)
-        }
-    }
 }
 
 /// The response body of `GET /api/queues/{queue}`: one queue's cluster-wide statistics and settings.
-public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
-    public var name: String
+public struct QueueDocument: ResponseDocument {
+    @Field("name") public var name: String
     /// Task counts by status. Every status has an entry.
+    @Field(
+        "depth", schema: Schemas.statusCounts,
+        write: { depth, json in json.writeObject(TaskStatus.allCases.map { (key: $0.name, value: depth[$0.name] ?? 0) })
+        })
     public var depth: [String: Int]
-    /// Counts of waiting tasks, keyed by `WaitReason` name. Nil if a node runs an older version.
+    @Field(
+        "waiting", "Waiting tasks, counted by reason. Null if a node runs an older version.",
+        schema: Schemas.waitReasons)
     public var waiting: [String: UInt64]?
     /// How long the oldest ready task has been waiting. Nil if no task is ready.
-    public var oldestAgeSeconds: Double?
-    public var settings: QueueSettingsDocument
-    /// Statistics for the last minute.
-    public var recent: Recent
-    /// The task types in this queue that are blocked by an open circuit breaker. Nil in the response of a node that
-    /// runs an older version.
+    @Field("oldest_age_seconds") public var oldestAgeSeconds: Double?
+    @Field("settings") public var settings: QueueSettingsDocument
+    @Field("recent", "Statistics for the last minute. Durations are accurate to 6.3%.") public var recent: Recent
+    @Field(
+        "held_task_types", "Task types in this queue that are blocked by an open circuit breaker. See /api/task-types.",
+        whenNil: .olderNode)
     public var heldTypes: [String]?
-    /// Nodes that did not respond. Their tasks are not counted.
-    public var missing: [String]
+    @Field("missing", schema: Schemas.missing) public var missing: [String]
 
-    enum CodingKeys: String, CodingKey {
-        case name, depth, waiting, missing, settings, recent
-        case heldTypes = "held_task_types"
-        case oldestAgeSeconds = "oldest_age_seconds"
-    }
+    public static var schema: JSONValue { Schemas.reference("Queue") }
+
+    public init() {}
 
     public init(_ queue: QueueSummary) {
         name = queue.name
@@ -67,32 +60,19 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
         heldTypes = queue.breakerBlockedTypes
         missing = queue.missing.map(\.rawValue)
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.name, name)
-            object.put(.depth) { json in
-                json.writeObject(TaskStatus.allCases.map { (key: $0.name, value: depth[$0.name] ?? 0) })
-            }
-            object.put(.waiting, waiting)
-            object.put(.oldestAgeSeconds, oldestAgeSeconds)
-            object.put(.settings, settings)
-            object.put(.recent, recent)
-            object.put(.heldTypes, heldTypes)
-            object.put(.missing, missing)
-        }
-    }
 }
 
 extension QueueDocument {
     /// Statistics for the last minute, or since the nodes started if that was more recent.
-    public struct Recent: EncodedDocument {
+    public struct Recent: ResponseDocument {
         /// Percentiles and the mean of a duration, in seconds. The values are nil if there were no samples.
-        public struct DurationStats: EncodedDocument {
-            public var p50: Double?
-            public var p95: Double?
-            public var p99: Double?
-            public var mean: Double?
+        public struct DurationStats: ResponseDocument {
+            @Field("p50") public var p50: Double?
+            @Field("p95") public var p95: Double?
+            @Field("p99") public var p99: Double?
+            @Field("mean") public var mean: Double?
+
+            public init() {}
 
             init(_ sketch: DurationSketch) {
                 p50 = sketch.quantile(0.5)?.secondsValue
@@ -102,21 +82,13 @@ extension QueueDocument {
             }
         }
 
-        public var seconds: Double
-        /// Tasks submitted per second.
-        public var arrivalRate: Double
-        public var completionRate: Double
-        /// The time that tasks waited for their first attempt.
-        public var wait: DurationStats
-        /// The run time of attempts that completed or failed.
-        public var run: DurationStats
+        @Field("seconds", "Length of the measurement window, in seconds.") public var seconds: Double
+        @Field("arrival_rate", "Tasks submitted per second.") public var arrivalRate: Double
+        @Field("completion_rate") public var completionRate: Double
+        @Field("wait", "Seconds that tasks waited for their first attempt.") public var wait: DurationStats
+        @Field("run", "Run time of completed and failed attempts, in seconds.") public var run: DurationStats
 
-        enum CodingKeys: String, CodingKey {
-            case seconds
-            case arrivalRate = "arrival_rate"
-            case completionRate = "completion_rate"
-            case wait, run
-        }
+        public init() {}
 
         init(_ statistics: QueueStatistics) {
             seconds = statistics.span.secondsValue
@@ -129,32 +101,26 @@ extension QueueDocument {
 }
 
 /// A queue's settings. A nil value means that the setting is unset.
-public struct QueueSettingsDocument: EncodedDocument {
-    public var isPaused: Bool
+public struct QueueSettingsDocument: ResponseDocument {
+    @Field("paused") public var isPaused: Bool
     /// The maximum number of unfinished tasks in the whole cluster.
-    public var maxLength: Int?
+    @Field("max_length") public var maxLength: Int?
     /// The approximate size limit for unfinished tasks, in bytes.
-    public var maxBytes: Int?
+    @Field("max_bytes") public var maxBytes: Int?
     /// The default retry limit for tasks that do not set their own.
-    public var maxRetries: Int?
-    public var retry: TaskDocument.Retry?
+    @Field("max_retries") public var maxRetries: Int?
+    @Field("retry") public var retry: TaskDocument.Retry?
     /// The default attempt timeout, in seconds.
-    public var timeout: Double?
-    public var weight: Int
+    @Field("timeout") public var timeout: Double?
+    @Field("weight") public var weight: Int
     /// The maximum number of task starts per second in the whole cluster.
-    public var rateLimit: Double?
+    @Field("rate_limit") public var rateLimit: Double?
     /// The maximum number of running tasks in the whole cluster.
-    public var concurrency: Int?
+    @Field("concurrency") public var concurrency: Int?
 
-    enum CodingKeys: String, CodingKey {
-        case isPaused = "paused"
-        case maxLength = "max_length"
-        case maxBytes = "max_bytes"
-        case maxRetries = "max_retries"
-        case retry, timeout, weight
-        case rateLimit = "rate_limit"
-        case concurrency
-    }
+    public static var schema: JSONValue { Schemas.reference("QueueSettings") }
+
+    public init() {}
 
     public init(_ settings: QueueSettings) {
         isPaused = settings.isPaused

@@ -17,16 +17,18 @@ public struct SchedulesDocument: Hashable, Sendable, Decodable, JSONWritable {
 /// The response body of `GET /api/schedules/{schedule}`. Settable fields have the same names and formats as in the
 /// `PUT` request.
 public struct ScheduleDocument: Hashable, Sendable, Decodable {
-    public struct Firing: EncodedDocument {
-        public var time: Timestamp
-        /// The outcome of the firing: `fired`, or `left_out` if the firing was skipped.
-        public var outcome: String
-        /// The task that the firing submitted or, for a skipped firing, the earlier task that was still unfinished.
+    public struct Firing: ResponseDocument {
+        @Field("time") public var time: Timestamp
+        @Field("outcome", schema: Schemas.stringEnum(["fired", "left_out"])) public var outcome: String
+        @Field("task_id", "The task submitted by this run or, for a skipped run, the task that was still unfinished.")
         public var taskID: TaskID
 
-        enum CodingKeys: String, CodingKey {
-            case time, outcome
-            case taskID = "task_id"
+        public init() {}
+
+        init(time: Timestamp, outcome: String, taskID: TaskID) {
+            self.time = time
+            self.outcome = outcome
+            self.taskID = taskID
         }
     }
 
@@ -125,4 +127,35 @@ extension ScheduleDocument: JSONWritable {
             object.put(.problem, problem)
         }
     }
+}
+
+extension Schemas {
+    package static let schedule = object([
+        "name": string, "cron": nullable(string), "time_zone": nullable(string), "interval": nullable(number),
+        "jitter": number, "overlap": stringEnum(OverlapPolicy.allCases.map(\.name)),
+        "catch_up": stringEnum(CatchUpPolicy.allCases.map(\.name)), "paused": boolean,
+        "task": object(
+            echoedFields.merging([
+                "payload": [:],
+                "max_retries": described(
+                    nullable(count),
+                    "The retry limit, or null if each run uses the queue's default. `retry` and `timeout` can be null for the same reason."
+                ),
+                "retry": nullable(retryPolicy), "timeout": nullable(number), "expires_in": nullable(number),
+                "callback_url": nullable(string),
+            ]) { $1 }),
+        "version": described(count, "The schedule's version number, which increases with every change."),
+        "created_at": time,
+        "changed_at": described(
+            time, "When the schedule was last changed. Runs that were due before then are dropped."),
+        "next": described(array(time), "The upcoming run times, without jitter. Empty while the schedule is paused."),
+        "home": described(nullable(string), "The node that triggers the schedule."),
+        "recent": described(
+            array(ScheduleDocument.Firing.schema),
+            "The most recent runs, newest first, as recorded by the node that triggers the schedule (`home`)."),
+        "missed": described(
+            array(time),
+            "Recent runs that could not be triggered in time and will not be made up, newest first."),
+        "problem": described(nullable(string), "Why the next run is late, or why there is no next run."),
+    ])
 }

@@ -35,3 +35,14 @@ public struct TaskListDocument: Hashable, Sendable, Decodable, JSONWritable {
         }
     }
 }
+
+extension Schemas {
+    package static let taskList = object([
+        "tasks": array(reference("TaskSummary")), "next_cursor": nullable(uuid),
+        "searched_until": described(
+            nullable(uuid),
+            "Set if the search reached its scan limit before the page was full. Pass it as `cursor` to continue."
+        ),
+        "missing": missing,
+    ])
+}

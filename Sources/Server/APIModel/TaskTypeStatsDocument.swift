@@ -14,22 +14,16 @@ public struct TaskTypeStatsDocument: Hashable, Sendable, Decodable {
     enum CodingKeys: String, CodingKey { case types = "task_types" }
 
     /// Statistics for the last minute, or since the nodes started if that was more recent.
-    public struct Recent: EncodedDocument {
-        public var seconds: Double
-        /// Attempts completed per second.
-        public var completionRate: Double
-        public var failureRate: Double
-        /// The time that tasks waited for their first attempt.
+    public struct Recent: ResponseDocument {
+        @Field("seconds", "Length of the measurement window, in seconds.") public var seconds: Double
+        @Field("completion_rate", "Attempts completed per second.") public var completionRate: Double
+        @Field("failure_rate") public var failureRate: Double
+        @Field("wait", "Seconds that tasks waited for their first attempt.")
         public var wait: QueueDocument.Recent.DurationStats
-        /// The run time of attempts that completed or failed.
+        @Field("run", "Run time of completed and failed attempts, in seconds.")
         public var run: QueueDocument.Recent.DurationStats
 
-        enum CodingKeys: String, CodingKey {
-            case seconds
-            case completionRate = "completion_rate"
-            case failureRate = "failure_rate"
-            case wait, run
-        }
+        public init() {}
 
         init(_ stats: TypeStats) {
             seconds = stats.span.secondsValue

@@ -96,3 +96,15 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         }
     }
 }
+
+extension Schemas {
+    package static let subscription = object(["name": string, "topic": string, "task": ["type": "object"]])
+
+    package static let published = object([
+        "id": described(
+            nullable(uuid),
+            "The message ID, for GET /api/workflows/{id}. Null if no subscription matched and there is no idempotency key."
+        ),
+        "topic": string, "tasks": array(object(["subscription": string, "id": uuid])),
+    ])
+}

@@ -55,9 +55,11 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
     }
 
     /// The step counts of one group. `tasks` lists only a sample of the group's steps.
-    public struct Group: EncodedDocument {
-        public var name: String
-        public var steps: Progress
+    public struct Group: ResponseDocument {
+        @Field("name") public var name: String
+        @Field("steps") public var steps: Progress
+
+        public init() {}
     }
 
     public var id: TaskID
@@ -144,7 +146,8 @@ extension WorkflowDocument.Group {
     fileprivate init(_ group: GroupCounts) {
         var counts = StepCounts()
         counts.add(group)
-        self.init(name: group.name, steps: WorkflowDocument.Progress(counts))
+        name = group.name
+        steps = WorkflowDocument.Progress(counts)
     }
 }
 
@@ -388,4 +391,67 @@ extension WorkflowListDocument.Item: JSONWritable {
             object.put(.heldBy, heldBy)
         }
     }
+}
+
+extension Schemas {
+    package static let workflowState = object(
+        [
+            "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
+            "on_task_failure": stringEnum(["stop", "continue", "pause"]), "cancel_requested": boolean,
+            "failed_by": described(nullable(string), "The step that caused the workflow to fail."), "created_at": time,
+            "finished_at": nullable(time), "error": nullable(failure),
+            "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
+            "progress": workflowSteps,
+            "tasks": array(
+                object(
+                    [
+                        "ref": string, "id": uuid, "role": workflowRole, "task_type": string,
+                        "status": status, "depends_on": array(string), "attempt": count, "worker": nullable(string),
+                        "started_at": nullable(time), "finished_at": nullable(time), "error": nullable(failure),
+                        "group": string, "after_group": string,
+                    ], optional: ["group", "after_group"])), "edges": array(object(["from": string, "to": string])),
+            "groups": described(
+                array(WorkflowDocument.Group.schema),
+                "Step counts for each group. `tasks` lists up to \(Limits.sampledStepsPerGroup) steps per group, failed ones first."
+            ),
+        ], optional: ["groups"])
+
+    package static let acceptedWorkflow = object([
+        "id": uuid, "status": string, "node": string,
+        "durability": object([
+            "level": stringEnum(["replicated", "degraded", "local"]), "holders": array(string),
+        ]), "tasks": array(object(["ref": string, "id": uuid])),
+    ])
+
+    package static let extendedWorkflow = object([
+        "id": uuid, "tasks": array(object(["ref": string, "id": uuid])),
+    ])
+
+    package static let workflowList = object([
+        "workflows": array(
+            object([
+                "id": uuid, "name": nullable(string),
+                "status": stringEnum(["running", "paused", "failing", "completed", "failed", "cancelled"]),
+                "node": nullable(string), "created_at": time, "finished_at": nullable(time),
+                "steps": described(
+                    nullable(workflowSteps), "Step counts. Null if the node that owns the workflow did not report them."
+                ),
+                "held_by": described(nullable(WorkflowBlockerDocument.schema), WorkflowBlockerDocument.summary),
+            ])), "next_cursor": nullable(uuid),
+        "missing": described(array(string), "Nodes that did not respond. Their workflows are not listed."),
+    ])
+
+    static let workflowStatus = stringEnum([
+        "running", "paused", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
+    ])
+
+    static let workflowRole = stringEnum(["step", "compensation", "callback"])
+
+    fileprivate static let workflowSteps = object([
+        "total": count, "completed": count, "failed": count, "cancelled": count, "running": count, "waiting": count,
+    ])
+}
+
+extension WorkflowDocument.Progress: FieldValue {
+    public static var schema: JSONValue { Schemas.workflowSteps }
 }

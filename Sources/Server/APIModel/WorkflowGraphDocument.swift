@@ -7,45 +7,47 @@ import ApusTaskLedger
 /// Tasks are visited layer by layer, dependencies first. `Limits.minimumTasksPerBox` or more tasks of one type, whose
 /// dependencies are in the same boxes, are combined into one box. If more than `Limits.graphBoxes` boxes remain,
 /// adjacent boxes in this order are merged. Edges therefore always point to later boxes.
-public struct WorkflowGraphDocument: EncodedDocument {
-    public struct Box: EncodedDocument {
-        public struct Task: EncodedDocument {
-            public var id: TaskID
-            public var name: String
-            public var status: String
+public struct WorkflowGraphDocument: ResponseDocument {
+    public struct Box: ResponseDocument {
+        public struct Task: ResponseDocument {
+            @Field("id") public var id: TaskID
+            @Field("name") public var name: String
+            @Field("status", schema: Schemas.status) public var status: String
+
+            public init() {}
+
+            init(_ task: WorkflowDocument.Task) {
+                id = task.id
+                name = task.ref
+                status = task.status
+            }
         }
 
-        public var index: Int
-        public var name: String
-        /// The type of the tasks in this box. Nil if the box contains several types.
+        @Field("index") public var index: Int
+        @Field("name") public var name: String
+        @Field("task_type", "The task type. Null if this graph node (box) contains several task types.")
         public var taskType: String?
-        /// The role of the box's first task: `step`, `compensation` or `callback`.
-        public var role: String
-        /// The indices of the boxes that this box depends on, in ascending order.
-        public var after: [Int]
-        public var steps: WorkflowDocument.Progress
-        /// Up to `Limits.listedTasksPerBox` tasks, with failed tasks first and completed tasks last.
-        public var tasks: [Task]
+        /// The role of the box's first task.
+        @Field("role", schema: Schemas.workflowRole) public var role: String
+        @Field("after", "Indexes of the entries of `boxes` that this one depends on.") public var after: [Int]
+        @Field("steps") public var steps: WorkflowDocument.Progress
+        @Field("tasks", "Up to \(Limits.listedTasksPerBox) tasks, failed ones first.") public var tasks: [Task]
 
-        enum CodingKeys: String, CodingKey {
-            case index, name
-            case taskType = "task_type"
-            case role, after, steps, tasks
-        }
+        public init() {}
     }
 
-    public var id: TaskID
-    public var name: String?
-    public var status: String
-    public var steps: WorkflowDocument.Progress
-    public var heldBy: WorkflowBlockerDocument?
+    @Field("id") public var id: TaskID
+    @Field("name") public var name: String?
+    @Field("status", schema: Schemas.workflowStatus) public var status: String
+    @Field("steps") public var steps: WorkflowDocument.Progress
+    @Field("held_by", WorkflowBlockerDocument.summary) public var heldBy: WorkflowBlockerDocument?
+    @Field(
+        "boxes",
+        "Up to \(Limits.graphBoxes) graph nodes. \(Limits.minimumTasksPerBox) or more tasks with the same type and dependencies are combined into one graph node (box)."
+    )
     public var boxes: [Box]
 
-    enum CodingKeys: String, CodingKey {
-        case id, name, status, steps
-        case heldBy = "held_by"
-        case boxes
-    }
+    public init() {}
 
     /// - Parameter blocker: The blocking task that the workflow's owner reported. If nil, a failed step is taken from
     ///   `workflow`.
@@ -60,12 +62,20 @@ public struct WorkflowGraphDocument: EncodedDocument {
 }
 
 /// The task that blocks a workflow, or caused the workflow to fail.
-public struct WorkflowBlockerDocument: EncodedDocument {
-    public var task: TaskID
-    public var name: String
+public struct WorkflowBlockerDocument: ResponseDocument {
+    /// The OpenAPI description of the `held_by` members.
+    static let summary =
+        "The task that blocks the workflow or caused it to fail. If "
+        + "several reasons apply, the one listed first among the allowed values is reported."
+
+    @Field("task") public var task: TaskID
+    @Field("name") public var name: String
     /// The name of a `WorkflowBlocker.Reason`.
+    @Field("reason", schema: Schemas.stringEnum(WorkflowBlocker.Reason.allCases.map { "\($0)" }))
     public var reason: String
-    public var text: String
+    @Field("text") public var text: String
+
+    public init() {}
 
     init(_ blocker: WorkflowBlocker) {
         task = blocker.task
@@ -169,14 +179,16 @@ private struct GraphCondenser {
             let shown = taskIndices.map { (tasks[$0].displayRank, $0) }.sorted(by: <).prefix(Limits.listedTasksPerBox)
             let containedGroups = stepGroups.filter { group in boxTasks.contains { $0.group == group.name } }
             let isGroup = containedGroups.count == 1 && boxTasks.allSatisfy { $0.group != nil }
-            return WorkflowGraphDocument.Box(
-                index: index,
-                name: isGroup ? containedGroups[0].name : Self.boxName(for: boxTasks.map(\.ref), type: type),
-                taskType: type, role: boxTasks[0].role, after: after.sorted(),
-                steps: containedGroups.reduce(WorkflowDocument.Progress(of: boxTasks.filter { $0.group == nil })) {
-                    $0 + $1.steps
-                },
-                tasks: shown.map { .init(id: tasks[$1].id, name: tasks[$1].ref, status: tasks[$1].status) })
+            var box = WorkflowGraphDocument.Box()
+            box.index = index
+            box.name = isGroup ? containedGroups[0].name : Self.boxName(for: boxTasks.map(\.ref), type: type)
+            box.taskType = type
+            box.role = boxTasks[0].role
+            box.after = after.sorted()
+            let ungroupedSteps = WorkflowDocument.Progress(of: boxTasks.filter { $0.group == nil })
+            box.steps = containedGroups.reduce(ungroupedSteps) { $0 + $1.steps }
+            box.tasks = shown.map { .init(tasks[$1]) }
+            return box
         }
     }
 

@@ -1,4 +1,4 @@
-import ApusAPIModel
+public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 public import ApusViews
@@ -43,29 +43,24 @@ public struct AppsDocument: Sendable, JSONWritable {
 }
 
 /// The response body of `PUT` and `DELETE /api/apps/{app}`: the changes that were made, or would be made in a dry run.
-public struct AppReportDocument: Sendable, JSONWritable {
-    private let report: AppReport
-    private let isDryRun: Bool
+public struct AppReportDocument: ResponseDocument {
+    @Field("name") var name: String
+    @Field("dry_run", "True if the changes were only reported, not applied.") var isDryRun: Bool
+    @Field("added", "New entries, such as types/resize, queues/images or schedules/nightly.") var added: [String]
+    @Field("changed") var changed: [String]
+    @Field("removed", "Entries that the app no longer declares.") var removed: [String]
+    @Field("kept") var unchanged: [String]
+    @Field("overridden", "Entries that are overridden by a manual setting or by another app.") var overridden: [String]
+
+    public init() {}
 
     public init(_ report: AppReport, isDryRun: Bool) {
-        self.report = report
+        name = report.name
         self.isDryRun = isDryRun
-    }
-
-    private enum CodingKeys: String, CodingKey {
-        case name, added, changed, removed, kept, overridden
-        case isDryRun = "dry_run"
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.name, report.name)
-            object.put(.isDryRun, isDryRun)
-            object.put(.added, report.added)
-            object.put(.changed, report.changed)
-            object.put(.removed, report.removed)
-            object.put(.kept, report.unchanged)
-            object.put(.overridden, report.overridden)
-        }
+        added = report.added
+        changed = report.changed
+        removed = report.removed
+        unchanged = report.unchanged
+        overridden = report.overridden
     }
 }

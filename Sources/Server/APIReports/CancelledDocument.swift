@@ -3,25 +3,21 @@ public import ApusPrimitives
 public import ApusService
 
 /// The response body of `DELETE /api/tasks`.
-public struct CancelledDocument: EncodedDocument {
-    /// Whether the tasks were only counted, not cancelled.
-    public var isDryRun: Bool
-    /// The number of waiting tasks that were cancelled.
-    public var cancelled: Int
-    /// The number of running tasks that were requested to stop.
-    public var stopping: Int
-    /// The `cursor` to continue with, because older tasks may also match. Nil if all tasks were checked.
+public struct CancelledDocument: ResponseDocument {
+    @Field("dry_run", "Whether the tasks were only counted, not cancelled.") public var isDryRun: Bool
+    @Field("cancelled", "Waiting tasks that were cancelled.") public var cancelled: Int
+    @Field("stopping", "Running tasks that were asked to stop.") public var stopping: Int
+    @Field(
+        "next_cursor",
+        "Set if older tasks may also match; repeat the request with it as `cursor`. Null if all tasks were checked.")
     public var nextCursor: TaskID?
-    /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their tasks may have been
-    /// skipped.
+    @Field(
+        "missing",
+        "Nodes that did not respond, or whose tasks changed owners during the request. Repeat the request to cover their tasks."
+    )
     public var missing: [String]
 
-    enum CodingKeys: String, CodingKey {
-        case isDryRun = "dry_run"
-        case cancelled, stopping
-        case nextCursor = "next_cursor"
-        case missing
-    }
+    public init() {}
 
     public init(_ outcome: CancelAllOutcome, isDryRun: Bool) {
         self.isDryRun = isDryRun

@@ -4,66 +4,65 @@ public import ApusService
 
 /// The response body of `GET /api/cluster`: one node's view of the cluster, combined with the status that each member
 /// reports.
-public struct ClusterDocument: EncodedDocument {
-    public struct View: EncodedDocument {
-        public var number: UInt64
+public struct ClusterDocument: ResponseDocument {
+    public struct View: ResponseDocument {
+        @Field("number") public var number: UInt64
         /// A hash of the view, as 16 hexadecimal digits. Equal views have equal digests.
-        public var digest: String
+        @Field("digest") public var digest: String
         /// False if two live members currently have different views.
-        public var agree: Bool
-        public var voters: [String]
+        @Field("agree") public var agree: Bool
+        @Field("voters") public var voters: [String]
         /// The configured number of replicas of each task.
-        public var copies: Int
+        @Field("copies") public var copies: Int
+
+        public init() {}
+
+        init(_ report: ClusterReport) {
+            number = report.viewNumber
+            digest = hexDigest(report.viewDigest)
+            agree = report.viewsAgree
+            voters = report.voters.map(\.rawValue)
+            copies = report.copies
+        }
     }
 
-    /// The cluster's health: `healthy` or `degraded`.
-    public var status: String
-    public var name: String
+    @Field("status", schema: Schemas.stringEnum(["healthy", "degraded"])) public var status: String
+    @Field("name") public var name: String
     /// The cluster ID, as 32 hexadecimal digits. Nil until the cluster is founded.
-    public var id: String?
-    public var respondingNode: String
-    public var view: View
+    @Field("id") public var id: String?
+    @Field("answered_by") public var respondingNode: String
+    @Field("view") public var view: View
     /// The current, departed and joining members, sorted by name.
-    public var members: [MemberDocument]
-    public var ledgers: [LedgerDocument]
-    public var failovers: [FailoverDocument]
+    @Field("members") public var members: [MemberDocument]
+    @Field("ledgers") public var ledgers: [LedgerDocument]
+    @Field("takeovers") public var failovers: [FailoverDocument]
     /// The number of tasks that failovers recovered from replicas.
-    public var recovered: UInt64
+    @Field("recovered") public var recovered: UInt64
     /// The number of tasks that were lost with all their replicas. Nil if the number is unknown.
-    public var lost: UInt64?
-    public var losses: [LedgerLossDocument]
+    @Field("lost") public var lost: UInt64?
+    @Field("losses") public var losses: [LedgerLossDocument]
     /// Dead-letter statistics of the nodes that responded.
-    public var deadLetters: DeadLetterStatsDocument
+    @Field("dead_letters") public var deadLetters: DeadLetterStatsDocument
+    @Field("outcomes", "Finished tasks stored on the nodes, excluding dead letters.")
     public var outcomes: RetainedOutcomesDocument
-    /// The approximate size in bytes of unfinished tasks and of outcomes not yet written to the registry.
+    @Field("queued_bytes", "Approximate size of unfinished tasks and of results not yet written to Redis.")
     public var queuedBytes: UInt64
     /// Problems that need an operator's attention.
-    public var warnings: [String]
-    /// Informational messages that do not affect `status`. Nil in the response of a node that runs an older version.
+    @Field("warnings") public var warnings: [String]
+    @Field("notices", "Informational messages that do not affect `status`.", whenNil: .olderNode)
     public var notices: [String]?
-    /// Cluster-wide task counts. Nil if a node runs an older version.
-    public var tasks: TaskTotalsDocument?
-
-    enum CodingKeys: String, CodingKey {
-        case status, name, id
-        case respondingNode = "answered_by"
-        case view, members, ledgers, failovers = "takeovers", recovered, lost, losses
-        case deadLetters = "dead_letters"
-        case outcomes
-        case queuedBytes = "queued_bytes"
-        case warnings, notices, tasks
-    }
+    @Field("tasks", "Task counts. Null if a node runs an older version.") public var tasks: TaskTotalsDocument?
 
     public var isHealthy: Bool { status == "healthy" }
+
+    public init() {}
 
     public init(_ report: ClusterReport) {
         status = Self.isHealthy(report) ? "healthy" : "degraded"
         name = report.name
         id = report.id?.description
         respondingNode = report.respondingNode.rawValue
-        view = View(
-            number: report.viewNumber, digest: hexDigest(report.viewDigest), agree: report.viewsAgree,
-            voters: report.voters.map(\.rawValue), copies: report.copies)
+        view = View(report)
         members = report.members.map(MemberDocument.init)
         ledgers = report.ledgers.map(LedgerDocument.init)
         failovers = report.failovers.map(FailoverDocument.init)

@@ -4,12 +4,14 @@ public import ApusService
 import ApusTaskLedger
 
 /// The response body of `GET /api/dead-letters/groups`, with the largest groups first.
-public struct DeadLetterGroupsDocument: EncodedDocument {
+public struct DeadLetterGroupsDocument: ResponseDocument {
+    @Field("groups", "The \(Limits.reportedDeadLetterGroups) largest groups, largest first.")
     public var groups: [DeadLetterGroupDocument]
-    /// The number of dead letters examined, including those that did not match.
+    @Field("searched", "The number of dead letters examined, including those that did not match.")
     public var searched: Int
-    /// Nodes that did not respond. Their dead letters are not counted.
-    public var missing: [String]
+    @Field("missing", schema: Schemas.missing) public var missing: [String]
+
+    public init() {}
 
     public init(_ overview: DeadLetterOverview) {
         groups = overview.groups.groups.prefix(Limits.reportedDeadLetterGroups).map { DeadLetterGroupDocument($0) }
@@ -19,25 +21,21 @@ public struct DeadLetterGroupsDocument: EncodedDocument {
 }
 
 /// A group of dead letters with similar errors.
-public struct DeadLetterGroupDocument: EncodedDocument {
-    /// The error type. Nil if the group has several types.
-    public var error: String?
-    /// The error message, with `*` for each number, time, ID and quoted string. Nil if the messages differ.
+public struct DeadLetterGroupDocument: ResponseDocument {
+    @Field("error", "The error type. Null if the group has several types.") public var error: String?
+    @Field(
+        "message",
+        "The message, with * for each number, time, ID and quoted string. "
+            + "Null if the messages differ. Pass it as `error` to select this group.")
     public var message: String?
-    public var count: Int
-    public var queues: [String]
-    public var taskTypes: [String]
-    /// The time of the most recent failure in the group.
-    public var newest: Timestamp
-    public var oldest: Timestamp
-    /// The ID of the newest dead letter in the group.
-    public var sample: TaskID
+    @Field("count") public var count: Int
+    @Field("queues", "Up to \(Limits.namesPerGroup) of the affected queues.") public var queues: [String]
+    @Field("task_types", "Up to \(Limits.namesPerGroup) of the affected task types.") public var taskTypes: [String]
+    @Field("newest", "The time of the most recent failure.") public var newest: Timestamp
+    @Field("oldest") public var oldest: Timestamp
+    @Field("sample", "The ID of the newest task in the group.") public var sample: TaskID
 
-    enum CodingKeys: String, CodingKey {
-        case error, message, count, queues
-        case taskTypes = "task_types"
-        case newest, oldest, sample
-    }
+    public init() {}
 
     init(_ group: DeadLetterGroup) {
         error = group.signature.error

@@ -1,27 +1,23 @@
 public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
+import Logging
 
 /// The response body of `GET /health`.
-public struct HealthDocument: EncodedDocument {
-    /// The node's health: `healthy`, `degraded`, `draining` or `starting`.
+public struct HealthDocument: ResponseDocument {
+    @Field("status", schema: Schemas.stringEnum(["healthy", "degraded", "draining", "starting"]))
     public var status: String
-    public var node: String
+    @Field("node") public var node: String
     /// The number of live members in the view.
-    public var members: Int
-    public var workers: Int
+    @Field("members") public var members: Int
+    @Field("workers") public var workers: Int
     /// The number of pending tasks in the whole cluster.
-    public var pendingTasks: UInt64
+    @Field("pending_tasks") public var pendingTasks: UInt64
     /// The number of completed tasks that this node has recorded since it started.
-    public var completedTasks: UInt64
-    public var timestamp: Timestamp
+    @Field("completed_tasks") public var completedTasks: UInt64
+    @Field("timestamp") public var timestamp: Timestamp
 
-    enum CodingKeys: String, CodingKey {
-        case status, node, members, workers
-        case pendingTasks = "pending_tasks"
-        case completedTasks = "completed_tasks"
-        case timestamp
-    }
+    public init() {}
 
     public init(_ health: NodeHealth) {
         status = health.status.rawValue
@@ -36,10 +32,12 @@ public struct HealthDocument: EncodedDocument {
 
 /// A node's name and one-word status. This is the response body of `GET /livez`, `GET /readyz`, `POST
 /// /api/cluster/drain` and `POST /api/cluster/leave`.
-public struct StatusDocument: EncodedDocument {
+public struct StatusDocument: ResponseDocument {
     /// The node's status: `live`, `ready`, `draining` or `leaving`.
-    public var status: String
-    public var node: String
+    @Field("status") public var status: String
+    @Field("node") public var node: String
+
+    public init() {}
 
     public init(status: String, node: String) {
         self.status = status
@@ -48,20 +46,21 @@ public struct StatusDocument: EncodedDocument {
 }
 
 /// The response body of `PUT /api/nodes/NODE/log-level`.
-public struct LogLevelDocument: EncodedDocument {
-    public var node: String
-    public var level: String
-    /// The number of seconds until the previous level is restored. Nil if the level stays until the next change.
+public struct LogLevelDocument: ResponseDocument {
+    @Field("node") public var node: String
+    @Field("level", schema: Schemas.logLevelName) public var level: String
+    @Field("for", "Seconds until the previous level is restored. Null if the change does not expire.")
     public var duration: Double?
 
-    enum CodingKeys: String, CodingKey {
-        case node, level
-        case duration = "for"
-    }
+    public init() {}
 
     public init(node: NodeName, level: String, duration: Duration?) {
         self.node = node.rawValue
         self.level = level
         self.duration = duration.map { Double($0.milliseconds) / 1000 }
     }
+}
+
+extension Schemas {
+    package static let logLevelName = stringEnum(Logger.Level.allCases.map(\.rawValue))
 }

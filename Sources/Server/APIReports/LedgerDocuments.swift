@@ -3,25 +3,20 @@ public import ApusPrimitives
 import ApusService
 
 /// One ledger in the response of `GET /api/cluster`.
-public struct LedgerDocument: EncodedDocument {
-    public var id: UInt32
-    public var term: UInt64
-    public var primary: String
-    public var backups: [String]
+public struct LedgerDocument: ResponseDocument {
+    @Field("id") public var id: UInt32
+    @Field("term") public var term: UInt64
+    @Field("primary") public var primary: String
+    @Field("backups") public var backups: [String]
     /// The node for which the ledger was created, and at which its tasks were submitted.
-    public var founder: String
+    @Field("founder") public var founder: String
     /// Whether the ledger is available. If false, requests for its tasks fail with 503.
-    public var isAvailable: Bool
-    public var isFullyReplicated: Bool
+    @Field("available") public var isAvailable: Bool
+    @Field("fully_replicated") public var isFullyReplicated: Bool
     /// The number of unfinished tasks. Nil if the primary did not respond.
-    public var openTasks: UInt64?
+    @Field("open_tasks") public var openTasks: UInt64?
 
-    enum CodingKeys: String, CodingKey {
-        case id, term, primary, backups, founder
-        case isAvailable = "available"
-        case isFullyReplicated = "fully_replicated"
-        case openTasks = "open_tasks"
-    }
+    public init() {}
 
     init(_ ledger: ClusterReport.LedgerReport) {
         id = ledger.id.rawValue
@@ -36,34 +31,26 @@ public struct LedgerDocument: EncodedDocument {
 }
 
 /// A failover, in which a ledger got a new primary because its old primary was lost.
-public struct FailoverDocument: EncodedDocument {
-    public var ledger: UInt32
-    public var term: UInt64
-    public var from: String
-    public var to: String
-    public var at: Timestamp
+public struct FailoverDocument: ResponseDocument {
+    @Field("ledger") public var ledger: UInt32
+    @Field("term") public var term: UInt64
+    @Field("from") public var from: String
+    @Field("to") public var to: String
+    @Field("at") public var at: Timestamp
     /// The number of unfinished tasks that the new primary found in its replica.
-    public var recovered: UInt64
-    /// The time at which the new primary last heard from the old primary. This and the following fields are nil if the
-    /// node does not report them.
+    @Field("recovered") public var recovered: UInt64
+    /// Nil, like the following fields, if the node does not report the progress of the failover.
+    @Field("last_heard", "When the new owner of the tasks last heard from the old owner.")
     public var lastHeard: Timestamp?
-    /// The time at which the new primary detected the failure. Nil if it learned of the failure from a new view.
+    @Field("decided_at", "When the new owner detected the failure. Null if it learned of it from a membership change.")
     public var decidedAt: Timestamp?
-    /// The number of tasks that were running on the old primary's node. These tasks run again.
+    @Field("was_running", "Attempts that the failover interrupted. Their tasks run again.")
     public var wasRunning: UInt64?
-    /// The time at which the first task started after the failover. Nil if no task has started yet.
+    @Field("first_start", "When the first task started after the failover. Null if none has.")
     public var firstStart: Timestamp?
-    /// The number of the ledger's tasks that are still unfinished on the new primary.
-    public var left: UInt64?
+    @Field("left", "Tasks taken over in the failover that are still unfinished.") public var left: UInt64?
 
-    enum CodingKeys: String, CodingKey {
-        case ledger, term, from, to, at, recovered
-        case lastHeard = "last_heard"
-        case decidedAt = "decided_at"
-        case wasRunning = "was_running"
-        case firstStart = "first_start"
-        case left
-    }
+    public init() {}
 
     public init(_ failover: Failover) {
         ledger = failover.ledger.rawValue
@@ -81,13 +68,15 @@ public struct FailoverDocument: EncodedDocument {
 }
 
 /// A ledger that was lost with all its replicas.
-public struct LedgerLossDocument: EncodedDocument {
-    public var ledger: UInt32
-    public var primary: String
+public struct LedgerLossDocument: ResponseDocument {
+    @Field("ledger") public var ledger: UInt32
+    @Field("primary") public var primary: String
     /// The number of the view that abandoned the ledger.
-    public var view: UInt64
+    @Field("view") public var view: UInt64
     /// The last known number of unfinished tasks in the ledger. Nil if unknown.
-    public var tasks: UInt64?
+    @Field("tasks") public var tasks: UInt64?
+
+    public init() {}
 
     init(_ loss: ClusterReport.Loss) {
         ledger = loss.ledger.rawValue

@@ -3,140 +3,125 @@ public import ApusPrimitives
 import ApusService
 
 /// One member in the response of `GET /api/cluster`.
-public struct MemberDocument: EncodedDocument {
-    public struct Load: EncodedDocument {
+///
+/// Size: each property is a member of a released JSON object, and the type has no behavior.
+public struct MemberDocument: ResponseDocument {
+    public struct Load: ResponseDocument {
         /// The number of tasks that are ready to start.
-        public var ready: UInt32
+        @Field("ready") public var ready: UInt32
         /// The number of unfinished tasks.
-        public var open: UInt32
+        @Field("open") public var open: UInt32
         /// The priority of the task that would start next, or 0 if no task is ready.
-        public var headPriority: Int
-        public var oldestAgeSeconds: Double
-        public var freeSlots: Int
-        public var isDraining: Bool
+        @Field("head_priority") public var headPriority: Int
+        @Field("oldest_age_seconds") public var oldestAgeSeconds: Double
+        @Field("free_slots") public var freeSlots: Int
+        @Field("draining") public var isDraining: Bool
 
-        enum CodingKeys: String, CodingKey {
-            case ready, open
-            case headPriority = "head_priority"
-            case oldestAgeSeconds = "oldest_age_seconds"
-            case freeSlots = "free_slots"
-            case isDraining = "draining"
+        public init() {}
+    }
+
+    public struct View: ResponseDocument {
+        @Field("number") public var number: UInt64?
+        @Field("digest") public var digest: String?
+
+        public init() {}
+
+        init(_ status: NodeStatus?) {
+            number = status?.viewNumber
+            digest = status.map { hexDigest($0.viewDigest) }
         }
     }
 
-    public struct View: EncodedDocument {
-        public var number: UInt64?
-        public var digest: String?
-    }
-
     /// The state of the member's connection to the registry.
-    public struct Registry: EncodedDocument {
+    public struct Registry: ResponseDocument {
         /// Whether the member is connected. Nil if that is unknown or no registry is configured.
-        public var isConnected: Bool?
+        @Field("connected") public var isConnected: Bool?
         /// The number of outcomes waiting to be written to the registry.
-        public var unwrittenResults: UInt64?
+        @Field("unwritten_results") public var unwrittenResults: UInt64?
 
-        enum CodingKeys: String, CodingKey {
-            case isConnected = "connected"
-            case unwrittenResults = "unwritten_results"
+        public init() {}
+
+        init(_ status: NodeStatus?) {
+            isConnected = status?.isRegistryConnected
+            unwrittenResults = status?.unwrittenResults
         }
     }
 
     /// The state of the member's journal and disk.
-    public struct Disk: EncodedDocument {
-        public var journalBytes: UInt64
-        /// Whether the disk is too full to accept new tasks.
-        public var isFull: Bool
-        /// The fsync policy, such as `always`, `interval:100ms` or `never`.
-        public var sync: String
+    public struct Disk: ResponseDocument {
+        @Field("journal_bytes") public var journalBytes: UInt64
+        @Field("full", "True if the disk is too full to accept new tasks.") public var isFull: Bool
+        @Field("sync", "The fsync policy, such as always, interval:100ms or never.") public var sync: String
         /// Seconds since the last fsync finished. Nil if the process has not synced yet.
-        public var lastSyncAgeSeconds: Double?
+        @Field("last_sync_age_seconds") public var lastSyncAgeSeconds: Double?
         /// The duration of the slowest fsync since the process started, in seconds.
-        public var worstSyncSeconds: Double
-        /// The size of the large results stored on the member, in bytes. `resultLimitBytes` is their current limit.
-        /// Both are nil if the member runs an older version.
-        public var resultBytes: UInt64?
+        @Field("worst_sync_seconds") public var worstSyncSeconds: Double
+        /// Nil, like `resultLimitBytes`, if the member runs an older version.
+        @Field("result_bytes", "Bytes of large results stored on this node.") public var resultBytes: UInt64?
+        @Field("result_limit_bytes", "The current disk space limit for large results.")
         public var resultLimitBytes: UInt64?
-        /// The size of the files that tasks have left in the work directory, in bytes. Nil if the member does not
-        /// report it.
+        /// Nil if the member does not report it.
+        @Field("work_bytes", "Bytes of files that tasks have left in the node's work directory.")
         public var workBytes: UInt64?
 
-        enum CodingKeys: String, CodingKey {
-            case journalBytes = "journal_bytes"
-            case isFull = "full"
-            case sync
-            case lastSyncAgeSeconds = "last_sync_age_seconds"
-            case worstSyncSeconds = "worst_sync_seconds"
-            case resultBytes = "result_bytes"
-            case resultLimitBytes = "result_limit_bytes"
-            case workBytes = "work_bytes"
-        }
+        public init() {}
     }
 
     /// The durations of the member's event loop turns since its process started. The member cannot respond to requests
     /// during a turn.
-    public struct Turns: EncodedDocument {
+    public struct Turns: ResponseDocument {
         /// The 99.9th percentile of the turn duration.
-        public var usualSeconds: Double
-        public var longestSeconds: Double
+        @Field("usual_seconds") public var usualSeconds: Double
+        @Field("longest_seconds") public var longestSeconds: Double
         /// The 99.9th percentile of a turn's working time, which excludes time spent waiting for a CPU core.
-        public var usualWorkSeconds: Double
-        public var longestWorkSeconds: Double
+        @Field("usual_work_seconds") public var usualWorkSeconds: Double
+        @Field("longest_work_seconds") public var longestWorkSeconds: Double
 
-        enum CodingKeys: String, CodingKey {
-            case usualSeconds = "usual_seconds"
-            case longestSeconds = "longest_seconds"
-            case usualWorkSeconds = "usual_work_seconds"
-            case longestWorkSeconds = "longest_work_seconds"
-        }
+        public init() {}
     }
 
-    public var name: String
-    /// The member's state: `alive`, `suspect`, `dead`, `left`, `joining` or `absent`.
+    @Field("name") public var name: String
+    @Field("state", schema: Schemas.stringEnum(["alive", "suspect", "dead", "left", "joining", "absent"]))
     public var state: String
-    public var since: Timestamp
-    public var generation: UInt64
-    public var incarnation: UInt32
+    @Field("since") public var since: Timestamp
+    @Field("generation") public var generation: UInt64
+    @Field("incarnation") public var incarnation: UInt32
     /// The member's HTTP address, as `host:port`.
-    public var http: String
-    public var peer: String
-    public var gossip: String
-    public var slots: Int
+    @Field("http") public var http: String
+    @Field("peer") public var peer: String
+    @Field("gossip") public var gossip: String
+    @Field("slots") public var slots: Int
     /// The number of busy slots. This and the counts below are nil if the member did not respond.
-    public var busy: Int?
-    public var load: Load
+    @Field("busy") public var busy: Int?
+    @Field("load") public var load: Load
     /// The number of completed tasks that the member has recorded since its process started.
-    public var completed: UInt64?
-    public var failed: UInt64?
-    public var duplicatesDiscarded: UInt64?
+    @Field("completed") public var completed: UInt64?
+    @Field("failed") public var failed: UInt64?
+    @Field("duplicates_discarded") public var duplicatesDiscarded: UInt64?
     /// The number of tasks that the member has run for other owners.
-    public var stolen: UInt64?
+    @Field("stolen") public var stolen: UInt64?
     /// The view that the member has installed.
-    public var view: View
-    public var isVoter: Bool
+    @Field("view") public var view: View
+    @Field("voter") public var isVoter: Bool
     /// The age of the information about this member, in seconds.
-    public var dataAgeSeconds: Double
-    public var registry: Registry
+    @Field("data_age_seconds") public var dataAgeSeconds: Double
+    @Field("registry") public var registry: Registry
     /// The member's disk state. This and the following fields are nil if the member did not respond.
-    public var disk: Disk?
+    @Field("disk") public var disk: Disk?
+    @Field(
+        "turns",
+        "Event loop iteration times since the node started: p99.9 (`usual`) and maximum "
+            + "(`longest`). The `work` fields exclude time spent waiting for a CPU core.")
     public var turns: Turns?
-    /// Whether the member may start tasks, which requires a recent permit from a majority of the voters.
+    @Field("may_start", "Whether the node is allowed to start tasks, which requires recent contact with a quorum.")
     public var mayStart: Bool?
-    public var reachesMajority: Bool?
-    /// Why the member rejects submissions. Nil if the member accepts them or did not respond.
+    @Field("reaches_majority") public var reachesMajority: Bool?
+    @Field("unready", "Why the node rejects submissions. Null if it accepts them or did not respond.")
     public var unready: String?
 
-    enum CodingKeys: String, CodingKey {
-        case name, state, since, generation, incarnation, http, peer, gossip, slots, busy, load, completed, failed
-        case duplicatesDiscarded = "duplicates_discarded"
-        case stolen, view
-        case isVoter = "voter"
-        case dataAgeSeconds = "data_age_seconds"
-        case registry, disk, turns
-        case mayStart = "may_start"
-        case reachesMajority = "reaches_majority"
-        case unready
-    }
+    public static var schema: JSONValue { Schemas.reference("Member") }
+
+    public init() {}
 
     init(_ member: ClusterReport.MemberReport) {
         let status = member.status
@@ -155,10 +140,10 @@ public struct MemberDocument: EncodedDocument {
         failed = status?.failed
         duplicatesDiscarded = status?.duplicatesDiscarded
         stolen = status?.stolen
-        view = View(number: status?.viewNumber, digest: status.map { hexDigest($0.viewDigest) })
+        view = View(status)
         isVoter = member.isVoter
         dataAgeSeconds = Double(member.dataAge.milliseconds) / 1000
-        registry = Registry(isConnected: status?.isRegistryConnected, unwrittenResults: status?.unwrittenResults)
+        registry = Registry(status)
         disk = status.map { Disk($0.disk, $0.files) }
         turns = status?.turns.map(Turns.init)
         mayStart = status?.readiness.mayStart

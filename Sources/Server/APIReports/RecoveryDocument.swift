@@ -4,54 +4,53 @@ public import ApusService
 
 /// The response body of `GET /api/cluster/recovery` and `POST /api/cluster/recover`: the voters and ledgers that the
 /// cluster is missing.
-public struct RecoveryDocument: EncodedDocument {
-    public struct Ledger: EncodedDocument {
-        public var id: UInt32
+public struct RecoveryDocument: ResponseDocument {
+    public struct Ledger: ResponseDocument {
+        @Field("id") public var id: UInt32
         /// The node for which the ledger was created, and at which its tasks were submitted.
-        public var founder: String
-        public var primary: String
-        /// All nodes that hold an up-to-date replica of the ledger.
+        @Field("founder") public var founder: String
+        @Field("primary") public var primary: String
+        @Field("replicas", "All nodes that hold an up-to-date replica of this task partition.")
         public var replicas: [String]
-        /// The nodes in `replicas` that are reachable and still have their replica.
+        @Field("living", "The nodes in `replicas` that are reachable and still have their data.")
         public var living: [String]
+
+        public init() {}
     }
 
-    public struct MissingVoter: EncodedDocument {
-        public var name: String
-        /// True if the node is reachable but no longer has the disk with which it voted.
+    public struct MissingVoter: ResponseDocument {
+        @Field("name") public var name: String
+        @Field("other_disk", "True if the node is reachable but has a different data directory than before.")
         public var hasOtherDisk: Bool
 
-        enum CodingKeys: String, CodingKey {
-            case name
-            case hasOtherDisk = "other_disk"
+        public init() {}
+
+        init(name: String, hasOtherDisk: Bool) {
+            self.name = name
+            self.hasOtherDisk = hasOtherDisk
         }
     }
 
-    /// Whether a forced recovery is needed. False if a quorum is reachable, in which case the cluster recovers by
-    /// itself and `recover` is rejected.
+    @Field("needed", "False if a quorum is reachable. Recovery is then rejected unless `give_up` is set.")
     public var isNeeded: Bool
-    public var respondingNode: String
+    @Field("answered_by") public var respondingNode: String
     /// The number of the view that this report is based on.
-    public var view: UInt64
-    public var voters: Int
+    @Field("view") public var view: UInt64
+    @Field("voters") public var voters: Int
     /// The number of voters that form a quorum.
-    public var majority: Int
-    public var missingVoters: [MissingVoter]
-    /// The ledgers that `recover` abandons, because no up-to-date replica is reachable.
+    @Field("majority") public var majority: Int
+    @Field("missing_voters") public var missingVoters: [MissingVoter]
+    @Field(
+        "lost_ledgers", "Ledgers (task partitions) with no up-to-date replica available. Recovery abandons their tasks."
+    )
     public var lostLedgers: [Ledger]
-    public var keptLedgers: [Ledger]
-    /// The number of the view that the recovery created. Nil if no recovery took place.
+    @Field("kept_ledgers") public var keptLedgers: [Ledger]
+    @Field(
+        "forced_view",
+        "The version of the cluster configuration that the recovery created. Null if no recovery took place.")
     public var forcedView: UInt64?
 
-    enum CodingKeys: String, CodingKey {
-        case isNeeded = "needed"
-        case respondingNode = "answered_by"
-        case view, voters, majority
-        case missingVoters = "missing_voters"
-        case lostLedgers = "lost_ledgers"
-        case keptLedgers = "kept_ledgers"
-        case forcedView = "forced_view"
-    }
+    public init() {}
 
     public init(_ report: RecoveryReport, forcedView: UInt64? = nil) {
         isNeeded = report.isNeeded

@@ -4,26 +4,27 @@ public import ApusService
 
 /// The per-second response body of `GET /api/history`. Each series has one value per second, oldest first, with null
 /// for missing samples.
-public struct SampleHistoryDocument: EncodedDocument {
-    public struct Node: EncodedDocument {
+public struct SampleHistoryDocument: ResponseDocument {
+    public struct Node: ResponseDocument {
         /// The number of tasks that completed in each second. `failed` and `accepted` are counted in the same way.
-        public var done: [UInt32?]
-        public var failed: [UInt32?]
-        public var accepted: [UInt32?]
+        @Field("done", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var done: [UInt32?]
+        @Field("failed", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var failed: [UInt32?]
+        @Field("accepted", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var accepted: [UInt32?]
         /// The number of ready tasks at the end of each second.
-        public var ready: [UInt32?]
-        public var running: [UInt32?]
-        /// How long the oldest ready task had been waiting, in seconds.
-        public var oldest: [Double?]
+        @Field("ready", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var ready: [UInt32?]
+        @Field("running", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var running: [UInt32?]
+        @Field("oldest", "How long the oldest ready task had been waiting, in seconds.") public var oldest: [Double?]
+
+        public init() {}
     }
 
-    /// The time of the first sample.
-    public var from: Timestamp
-    /// The number of seconds between samples.
-    public var step: Int
-    public var nodes: [String: Node]
+    @Field("from", "The time of the first sample.") public var from: Timestamp
+    @Field("step", "Seconds between samples.") public var step: Int
+    @Field("nodes") public var nodes: [String: Node]
     /// Nodes that did not respond.
-    public var missing: [String]
+    @Field("missing") public var missing: [String]
+
+    public init() {}
 
     /// - Parameter until: The end of the last sampled second.
     public init(_ history: ClusterSamples, seconds: Int, until: Timestamp) {

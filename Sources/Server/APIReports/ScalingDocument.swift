@@ -3,41 +3,52 @@ import ApusPrimitives
 public import ApusService
 
 /// The response body of `GET /api/scaling`: the slots and nodes that the last minute's load requires.
-public struct ScalingDocument: EncodedDocument {
-    public struct Queue: EncodedDocument {
-        public var name: String
-        /// Tasks submitted per second.
-        public var arrivalRate: Double
-        /// The mean run time of the queue's tasks, in seconds. Nil if no task has run.
+public struct ScalingDocument: ResponseDocument {
+    public struct Queue: ResponseDocument {
+        @Field("name") public var name: String
+        @Field("arrival_rate", "Tasks submitted per second.") public var arrivalRate: Double
+        /// Nil if no task has run.
+        @Field(
+            "run_seconds",
+            "Mean task run time over the last minute. If no task finished in that minute, this is the run time so far of the longest-running task."
+        )
         public var runSeconds: Double?
-        public var ready: Int
-        public var running: Int
-        public var slotsWanted: Double
+        @Field("ready") public var ready: Int
+        @Field("running") public var running: Int
+        @Field("slots_wanted") public var slotsWanted: Double
 
-        enum CodingKeys: String, CodingKey {
-            case name
-            case arrivalRate = "arrival_rate"
-            case runSeconds = "run_seconds"
-            case ready, running
-            case slotsWanted = "slots_wanted"
+        public init() {}
+
+        init(_ queue: ScalingReport.Queue) {
+            name = queue.name
+            arrivalRate = queue.arrivalRate
+            runSeconds = queue.meanRunTime?.secondsValue
+            ready = queue.ready
+            running = queue.running
+            slotsWanted = queue.desiredSlots
+        }
+
+        init(idle name: String) {
+            self.name = name
+            arrivalRate = 0
+            ready = 0
+            running = 0
+            slotsWanted = 0
         }
     }
 
-    public var slots: Int
-    public var slotsWanted: Int
-    public var nodes: Int
+    @Field("slots", "Total slots on the nodes that responded.") public var slots: Int
+    @Field("slots_wanted") public var slotsWanted: Int
+    @Field("nodes") public var nodes: Int
+    @Field(
+        "nodes_wanted",
+        "Nodes needed at the current number of slots per node. At least 3, because nodes also store replicas.")
     public var nodesWanted: Int
-    public var queues: [Queue]
+    @Field("queues") public var queues: [Queue]
     /// Always empty, because the request fails if any node does not respond.
-    public var missing: [String]
+    @Field("missing", schema: Schemas.missing) public var missing: [String]
 
-    enum CodingKeys: String, CodingKey {
-        case slots
-        case slotsWanted = "slots_wanted"
-        case nodes
-        case nodesWanted = "nodes_wanted"
-        case queues, missing
-    }
+    public init() {}
 
     /// - Parameter name: If set, lists only this queue. An unknown queue is listed as idle, because KEDA treats a
     ///   missing value as an error.
@@ -46,15 +57,8 @@ public struct ScalingDocument: EncodedDocument {
         slotsWanted = report.desiredSlots
         nodes = report.nodes
         nodesWanted = report.desiredNodes
-        queues = report.queues.map { queue in
-            Queue(
-                name: queue.name, arrivalRate: queue.arrivalRate, runSeconds: queue.meanRunTime?.secondsValue,
-                ready: queue.ready, running: queue.running, slotsWanted: queue.desiredSlots)
-        }
-        if let name {
-            let idle = Queue(name: name, arrivalRate: 0, runSeconds: nil, ready: 0, running: 0, slotsWanted: 0)
-            queues = [queues.first { $0.name == name } ?? idle]
-        }
+        queues = report.queues.map(Queue.init)
+        if let name { queues = [queues.first { $0.name == name } ?? Queue(idle: name)] }
         missing = report.missing.map(\.rawValue)
     }
 }

@@ -5,32 +5,39 @@ import ApusTaskLedger
 
 /// The response body of `GET /api/tasks/{id}/events`: a task's state transitions as recorded in its ledger, oldest
 /// first.
-public struct TaskEventsDocument: EncodedDocument {
-    public struct Event: EncodedDocument {
-        public var at: Timestamp
-        /// The kind of transition: `accepted`, `leased`, `started`, `attempt_failed`, `interrupted`,
-        /// `cancel_requested`, `changed`, `retried`, `released`, `completed`, `failed`, `cancelled` or `expired`.
+public struct TaskEventsDocument: ResponseDocument {
+    public struct Event: ResponseDocument {
+        @Field("at") public var at: Timestamp
+        @Field("event", schema: Schemas.stringEnum(TaskTransition.Kind.allCases.map(\.rawValue)))
         public var event: String
-        /// The node or worker involved. Nil if the task's owner acted on its own.
+        @Field("node", "The node or worker involved, or null if the task's owner acted on its own.")
         public var node: String?
-        public var run: UInt32
+        @Field("run") public var run: UInt32
         /// The attempt number. Nil if the event does not belong to an attempt.
-        public var attempt: UInt32?
-        /// The ledger term in which the attempt was leased.
+        @Field("attempt") public var attempt: UInt32?
+        @Field(
+            "term",
+            "The task's ownership epoch when the attempt was leased: a counter that increases when another node becomes the task's owner."
+        )
         public var term: UInt64?
-        /// The new priority, for a `changed` event.
-        public var priority: Int?
-        /// For an `interrupted` event, whether the interruption counts toward the limit at which the task fails as
-        /// poison.
+        @Field("priority", "The new priority, for a `changed` event.") public var priority: Int?
+        @Field(
+            "counts",
+            "Whether this interruption counts toward the limit at which a repeatedly interrupted task fails as `poison`."
+        )
         public var counts: Bool?
-        public var error: TaskDocument.Failure?
+        @Field("error") public var error: TaskDocument.Failure?
+
+        public init() {}
     }
 
-    public var id: TaskID
-    public var status: String
-    public var events: [Event]
-    /// The number of older attempts, changes and runs that were dropped from the task's history.
+    @Field("id") public var id: TaskID
+    @Field("status", schema: Schemas.status) public var status: String
+    @Field("events") public var events: [Event]
+    @Field("cut", "The number of older attempts, changes and runs that were dropped from the task's history.")
     public var droppedCount: Int
+
+    public init() {}
 
     public init(_ diagnosis: TaskDiagnosis) {
         id = diagnosis.task.id
@@ -55,67 +62,72 @@ extension TaskEventsDocument.Event {
 }
 
 /// The response body of `GET /api/tasks/{id}/why`, which explains why a task is not running.
-public struct TaskExplanationDocument: EncodedDocument {
+public struct TaskExplanationDocument: ResponseDocument {
     /// A task, signal or limit that keeps the task from running. Fields that do not apply are left out.
-    public struct Blocker: Hashable, Sendable, Codable, JSONWritable {
-        /// The kind of blocker: `task`, `signal` or `limit`.
+    public struct Blocker: ResponseDocument {
+        @Field("kind", schema: Schemas.stringEnum(ApusService.Blocker.Kind.allCases.map(\.rawValue)))
         public var kind: String
+        @Field("id", "The blocking task, or the task that represents the signal.", whenNil: .omitted)
         public var id: TaskID?
+        @Field(
+            "name",
+            "The signal's name, the step's `ref`, or the limit: `rate_limit`, `concurrency`, `queue_paused`, `type_limit` or "
+                + "`breaker_open`.", whenNil: .omitted)
         public var name: String?
+        @Field(
+            "task_type",
+            "The task type of the blocking task, or the task type that the limit applies to. An approval has the type `apus.wait`.",
+            whenNil: .omitted)
         public var taskType: String?
-        public var queue: String?
-        public var status: String?
-        public var error: TaskDocument.Failure?
+        @Field("queue", "The queue of the task or limit.", whenNil: .omitted) public var queue: String?
+        @Field("status", whenNil: .omitted, schema: Schemas.status) public var status: String?
+        @Field("error", whenNil: .omitted) public var error: TaskDocument.Failure?
+        @Field("run_at", "When the task is due, or when the circuit breaker allows a trial task.", whenNil: .omitted)
         public var runAt: Timestamp?
+        @Field("value", "The limit, in tasks per second, concurrent tasks or consecutive failures.", whenNil: .omitted)
         public var value: Double?
 
-        enum CodingKeys: String, CodingKey {
-            case kind, id, name, queue, status, error, value
-            case taskType = "task_type"
-            case runAt = "run_at"
-        }
+        public init() {}
 
-        public func write(to json: inout JSONWriter) {
-            json.writeObject(CodingKeys.self) { object in
-                object.put(.kind, kind)
-                if let id { object.put(.id, id) }
-                if let name { object.put(.name, name) }
-                if let taskType { object.put(.taskType, taskType) }
-                if let queue { object.put(.queue, queue) }
-                if let status { object.put(.status, status) }
-                if let error { object.put(.error, error) }
-                if let runAt { object.put(.runAt, runAt) }
-                if let value { object.put(.value, value) }
-            }
+        init(_ blocker: ApusService.Blocker) {
+            kind = blocker.kind.rawValue
+            id = blocker.id
+            name = blocker.name
+            taskType = blocker.taskType
+            queue = blocker.queue
+            status = blocker.status?.name
+            error = blocker.error.map { TaskDocument.Failure($0, of: blocker.taskType) }
+            runAt = blocker.runAt
+            value = blocker.value
         }
     }
 
-    public var id: TaskID
-    /// The task's status. Nil if the task's owner is unreachable or no longer stores the task.
+    @Field("id") public var id: TaskID
+    @Field(
+        "status", "The task's status. Null if the node that owns the task is unreachable or no longer stores it.",
+        schema: Schemas.status)
     public var status: String?
     /// The node that owns the task.
-    public var node: String?
-    /// The reason code: `ended`, `running`, `granted`, `not_due`, `retry_rest`, `dependencies`, `fenced`,
-    /// `owner_paused`, `solitude`, `behind`, `next`, `no_handler` or `owner_unreachable`.
+    @Field("node") public var node: String?
+    @Field("reason", schema: Schemas.stringEnum(Explanation.Reason.allCases.map(\.rawValue)))
     public var reason: String
-    /// A human-readable explanation.
+    @Field("detail", "A human-readable explanation. Its wording can change between releases.")
     public var detail: String
-    /// The number of ready tasks that run before this task.
-    public var ahead: Int?
-    /// The time at which the wait ends, if known.
-    public var until: Timestamp?
-    /// The unfinished tasks that this task depends on.
-    public var waitsFor: [TaskID]
-    /// Why the task is waiting, as a `WaitReason` name. Nil if the task is not waiting.
+    @Field("ahead", "The number of tasks that run before this one.") public var ahead: Int?
+    @Field("until", "When the wait ends, if that is known.") public var until: Timestamp?
+    @Field("waits_for", "The unfinished tasks that this task depends on.") public var waitsFor: [TaskID]
+    @Field(
+        "waiting",
+        "Why the task is waiting, as reported in task lists and task counts. Null if the task is not waiting.",
+        schema: Schemas.waitReason)
     public var waiting: String?
-    /// The tasks, signals and limits that block the task. Nil in the response of an Apus 1.2 node.
+    @Field(
+        "blockers",
+        "Up to \(Limits.blockers) tasks, signals or limits that block the task. For an ordering key, this is the key's first "
+            + "task. A restricted token gets no details of tasks outside its queues and types.", whenNil: .olderNode)
     public var blockers: [Blocker]?
 
-    enum CodingKeys: String, CodingKey {
-        case id, status, node, reason, detail, ahead, until
-        case waitsFor = "waits_for"
-        case waiting, blockers
-    }
+    public init() {}
 
     public init(_ diagnosis: TaskDiagnosis) {
         self.init(diagnosis.task.id, diagnosis.explanation)
@@ -132,13 +144,6 @@ public struct TaskExplanationDocument: EncodedDocument {
         until = explanation.until
         waitsFor = explanation.waitsFor
         waiting = explanation.waiting?.name
-        blockers = explanation.blockers.map { blocker in
-            Blocker(
-                kind: blocker.kind.rawValue, id: blocker.id, name: blocker.name, taskType: blocker.taskType,
-                queue: blocker.queue,
-                status: blocker.status?.name,
-                error: blocker.error.map { TaskDocument.Failure($0, of: blocker.taskType) },
-                runAt: blocker.runAt, value: blocker.value)
-        }
+        blockers = explanation.blockers.map(Blocker.init)
     }
 }

@@ -3,15 +3,19 @@ public import ApusPrimitives
 public import ApusViews
 
 /// An API token's settings, without its secret.
-public struct TokenDocument: EncodedDocument {
-    public var name: String
-    public var scopes: [String]
+public struct TokenDocument: ResponseDocument {
+    @Field("name") public var name: String
+    @Field("scopes", schema: Schemas.array(Schemas.scope)) public var scopes: [String]
     /// The queue patterns that the token is restricted to. Empty means all queues.
-    public var queues: [String]
-    public var types: [String]
-    public var rate: UInt32?
-    public var createdAt: Timestamp
-    public var expiresAt: Timestamp?
+    @Field("queues") public var queues: [String]
+    @Field("types") public var types: [String]
+    @Field("rate") public var rate: UInt32?
+    @Field("created_at") public var createdAt: Timestamp
+    @Field("expires_at") public var expiresAt: Timestamp?
+
+    public static var schema: JSONValue { Schemas.reference("Token") }
+
+    public init() {}
 
     public init(_ token: APITokenSettings) {
         name = token.name
@@ -22,18 +26,14 @@ public struct TokenDocument: EncodedDocument {
         createdAt = token.createdAt
         expiresAt = token.expiresAt
     }
-
-    private enum CodingKeys: String, CodingKey {
-        case name, scopes, queues, types, rate
-        case createdAt = "created_at"
-        case expiresAt = "expires_at"
-    }
 }
 
 /// The response body of `POST /api/tokens/{name}`. This is the only response that contains the token's secret.
-public struct NewTokenDocument: EncodedDocument {
-    public var token: String
-    public var settings: TokenDocument
+public struct NewTokenDocument: ResponseDocument {
+    @Field("token", "The secret. Send it as `Authorization: Bearer TOKEN`.") public var token: String
+    @Field("settings") public var settings: TokenDocument
+
+    public init() {}
 
     public init(_ token: String, _ settings: APITokenSettings) {
         self.token = token
@@ -42,9 +42,12 @@ public struct NewTokenDocument: EncodedDocument {
 }
 
 /// The response body of `GET /api/tokens`.
-public struct TokensDocument: EncodedDocument {
+public struct TokensDocument: ResponseDocument {
+    @Field("required", requiredDescription)
     public var required: Bool
-    public var tokens: [TokenDocument]
+    @Field("tokens") public var tokens: [TokenDocument]
+
+    public init() {}
 
     public init(_ settings: ClusterSettings) {
         required = settings.requiresTokens
@@ -53,31 +56,32 @@ public struct TokensDocument: EncodedDocument {
 }
 
 /// The response body of `GET /api/access`: the clients that would be locked out if tokens were required.
-public struct AccessDocument: EncodedDocument {
+public struct AccessDocument: ResponseDocument {
+    @Field("required", requiredDescription)
     public var required: Bool
+    @Field("missing", "Nodes that did not respond.") public var missing: [String]
+    @Field(
+        "without_token", "Addresses of unauthenticated clients. Nodes that listen only on loopback do not record them.")
     public var withoutToken: [String]
-    public var missing: [String]
+
+    public init() {}
 
     public init(required: Bool, withoutToken: [String], missing: [String]) {
         self.required = required
         self.withoutToken = withoutToken
         self.missing = missing
     }
-
-    private enum CodingKeys: String, CodingKey {
-        case required, missing
-        case withoutToken = "without_token"
-    }
 }
 
 /// The response body of `GET /api/whoami`.
-public struct CallerDocument: EncodedDocument {
-    /// The token's name. Nil if no token was sent and none is required.
-    public var name: String?
-    /// The token's scopes, including implied scopes.
+public struct CallerDocument: ResponseDocument {
+    @Field("name", "The token's name. Null if no token was sent and none is required.") public var name: String?
+    @Field("scopes", "The token's scopes, including implied ones.", schema: Schemas.array(Schemas.scope))
     public var scopes: [String]
-    public var queues: [String]
-    public var types: [String]
+    @Field("queues") public var queues: [String]
+    @Field("types") public var types: [String]
+
+    public init() {}
 
     public init(_ token: APITokenSettings?) {
         name = token?.name
@@ -86,3 +90,5 @@ public struct CallerDocument: EncodedDocument {
         types = token?.types ?? []
     }
 }
+
+private let requiredDescription = "Whether nodes that listen on a non-loopback address require a token."

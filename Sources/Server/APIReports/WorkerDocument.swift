@@ -3,52 +3,52 @@ public import ApusPrimitives
 public import ApusService
 
 /// One worker in the response of `GET /api/workers`.
-public struct WorkerDocument: EncodedDocument {
-    public struct Run: EncodedDocument {
-        public var taskID: TaskID
-        public var taskType: String
-        public var since: Timestamp
+public struct WorkerDocument: ResponseDocument {
+    public struct Run: ResponseDocument {
+        @Field("task_id") public var taskID: TaskID
+        @Field("task_type") public var taskType: String
+        @Field("since") public var since: Timestamp
 
-        enum CodingKeys: String, CodingKey {
-            case taskID = "task_id"
-            case taskType = "task_type"
-            case since
+        public init() {}
+
+        init(taskID: TaskID, taskType: String, since: Timestamp) {
+            self.taskID = taskID
+            self.taskType = taskType
+            self.since = since
         }
     }
 
-    public var name: String
-    /// The worker's state: `alive`, `stopping` or `silent`.
+    @Field("name") public var name: String
+    @Field(
+        "state",
+        "`stopping`: the worker is finishing its current tasks. `silent`: it has sent no request for 5 seconds.",
+        schema: Schemas.stringEnum(["alive", "stopping", "silent"]))
     public var state: String
-    public var host: String?
-    public var process: UInt32?
-    public var app: String?
-    public var library: String?
-    public var taskTypes: [String]
-    /// The queues that the worker serves. Empty means all queues.
-    public var queues: [String]
-    /// The number of tasks that the worker can run concurrently. Nil if unknown.
-    public var slots: Int?
-    public var busy: Int
+    @Field("host") public var host: String?
+    @Field("pid") public var process: UInt32?
+    @Field("app") public var app: String?
+    @Field("library") public var library: String?
+    @Field("task_types") public var taskTypes: [String]
+    @Field("queues", "The queues that the worker serves. Empty means all.") public var queues: [String]
+    /// Nil if unknown.
+    @Field("slots", "The number of tasks that the worker can run concurrently.") public var slots: Int?
+    @Field("busy") public var busy: Int
+    @Field(
+        "stuck",
+        "The number of slots occupied by handlers that kept running after their attempt ended, for example after a timeout."
+    )
     public var stuck: Int
-    /// Whether several processes use this worker name.
+    @Field(
+        "shared_name",
+        "True if several processes use this worker name, which makes them lose their leases to each other.")
     public var isShared: Bool
-    /// A sample of the worker's running tasks, oldest first.
-    public var running: [Run]
-    /// The node that received the worker's last request. Nil if only the owners of its tasks know the worker.
-    public var node: String?
+    @Field("running", "The worker's 10 longest-running tasks.") public var running: [Run]
+    /// Nil if only the owners of its tasks know the worker.
+    @Field("node", "The node that received the worker's last request.") public var node: String?
     /// Seconds since the worker's last request.
-    public var lastHeardAgeSeconds: Double?
+    @Field("last_heard_age_seconds") public var lastHeardAgeSeconds: Double?
 
-    enum CodingKeys: String, CodingKey {
-        case name, state, host
-        case process = "pid"
-        case app, library
-        case taskTypes = "task_types"
-        case queues, slots, busy, stuck
-        case isShared = "shared_name"
-        case running, node
-        case lastHeardAgeSeconds = "last_heard_age_seconds"
-    }
+    public init() {}
 
     public init(_ worker: WorkerSummary) {
         name = worker.name.rawValue

@@ -3,55 +3,49 @@ public import ApusPrimitives
 public import ApusService
 
 /// The response body of `GET /api/workers`: every node's execution slots, and the external workers.
-public struct WorkersDocument: EncodedDocument {
-    public struct Node: EncodedDocument {
-        public var node: String
+public struct WorkersDocument: ResponseDocument {
+    public struct Node: ResponseDocument {
+        @Field("node") public var node: String
         /// Whether the node responded. If false, `slots` is empty.
-        public var isReachable: Bool
-        public var taskTypes: [String]
-        public var slots: [Slot]
+        @Field("reachable") public var isReachable: Bool
+        @Field("task_types") public var taskTypes: [String]
+        @Field("slots") public var slots: [Slot]
 
-        enum CodingKeys: String, CodingKey {
-            case node
-            case isReachable = "reachable"
-            case taskTypes = "task_types"
-            case slots
+        public init() {}
+
+        init(_ node: NodeSlots) {
+            self.node = node.node.rawValue
+            isReachable = node.isReachable
+            taskTypes = node.taskTypes
+            slots = node.slots.map(Slot.init)
         }
     }
 
-    public struct Slot: EncodedDocument {
-        public var slot: Int
-        public var isBusy: Bool
+    public struct Slot: ResponseDocument {
+        @Field("slot") public var slot: Int
+        @Field("busy") public var isBusy: Bool
         /// The ID of the task that runs in this slot. Nil if the slot is free.
-        public var taskID: TaskID?
-        public var taskType: String?
-        public var queue: String?
-        public var owner: String?
-        public var since: Timestamp?
+        @Field("task_id") public var taskID: TaskID?
+        @Field("task_type") public var taskType: String?
+        @Field("queue") public var queue: String?
+        @Field("owner") public var owner: String?
+        @Field("since") public var since: Timestamp?
 
-        enum CodingKeys: String, CodingKey {
-            case slot
-            case isBusy = "busy"
-            case taskID = "task_id"
-            case taskType = "task_type"
-            case queue, owner, since
-        }
+        public init() {}
     }
 
     /// The total number of slots on the nodes that responded.
-    public var slots: Int
-    public var busy: Int
-    public var nodes: [Node]
-    /// The external workers. Nil in the response of a node that runs an older version.
+    @Field("slots") public var slots: Int
+    @Field("busy") public var busy: Int
+    @Field("nodes") public var nodes: [Node]
+    @Field("workers", "Worker processes that requested tasks in the last 10 minutes.", whenNil: .olderNode)
     public var workers: [WorkerDocument]?
+
+    public init() {}
 
     public init(_ workerList: WorkerList) {
         workers = workerList.workers.map(WorkerDocument.init)
-        nodes = workerList.nodes.map { node in
-            Node(
-                node: node.node.rawValue, isReachable: node.isReachable, taskTypes: node.taskTypes,
-                slots: node.slots.map(Slot.init))
-        }
+        nodes = workerList.nodes.map(Node.init)
         slots = nodes.reduce(0) { $0 + $1.slots.count }
         busy = nodes.reduce(0) { $0 + $1.slots.count(where: \.isBusy) }
     }

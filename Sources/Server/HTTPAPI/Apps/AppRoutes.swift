@@ -136,7 +136,8 @@ extension API {
 
 extension Schemas {
     static let appSchemas: [String: JSONValue] = [
-        "App": app, "AppDraft": appDraft, "AppReport": appReport, "Apps": object(["apps": array(reference("App"))]),
+        "App": app, "AppDraft": appDraft, "AppReport": AppReportDocument.objectSchema,
+        "Apps": object(["apps": array(reference("App"))]),
     ]
 
     private static func entriesByName(_ schema: JSONValue, _ description: String) -> JSONValue {
@@ -171,15 +172,5 @@ extension Schemas {
         "name": string, "types": ["type": "object", "additionalProperties": typeDefaults],
         "queues": ["type": "object", "additionalProperties": reference("QueueSettings")],
         "schedules": array(string),
-    ])
-
-    private static func entryNameList(_ description: String) -> JSONValue { described(array(string), description) }
-
-    static let appReport = object([
-        "name": string, "dry_run": described(boolean, "True if the changes were only reported, not applied."),
-        "added": entryNameList("New entries, such as types/resize, queues/images or schedules/nightly."),
-        "changed": array(string),
-        "removed": entryNameList("Entries that the app no longer declares."), "kept": array(string),
-        "overridden": entryNameList("Entries that are overridden by a manual setting or by another app."),
     ])
 }

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPrimitives
 import ApusService
 import ApusWebServer
@@ -87,31 +88,6 @@ extension API {
     }
 }
 
-private struct ImportSummaryDocument: JSONWritable {
-    private enum Key: String, CodingKey {
-        case settings, keys, tasks, workflows, known, failed, paused, changed
-        case stillPaused = "still_paused"
-        case backupSchedules = "backup_schedules"
-    }
-
-    let report: RestoreReport
-
-    func write(to json: inout JSONWriter) {
-        json.writeObject(Key.self) {
-            $0.put(.settings, report.settings)
-            $0.put(.keys, report.keys)
-            $0.put(.tasks, report.tasks)
-            $0.put(.workflows, report.workflows)
-            $0.put(.known, report.known)
-            $0.put(.failed, report.failed)
-            $0.put(.paused, report.paused)
-            $0.put(.changed, report.changed ?? [])
-            $0.put(.stillPaused, report.stillPaused ?? [])
-            $0.put(.backupSchedules, report.backupSchedules ?? [])
-        }
-    }
-}
-
 extension Problem {
     fileprivate init(_ failure: BackupFailure) {
         switch failure {
@@ -136,23 +112,6 @@ extension Problem {
 extension Schemas {
     static let backupSchemas: [String: JSONValue] = [
         "BackupLine": ["type": "object", "description": "One line of the output of GET /api/export."],
-        "Restored": object([
-            "settings": described(count, "The number of settings that changed."), "keys": count, "tasks": count,
-            "workflows": count,
-            "known": described(
-                count,
-                "Tasks and workflows that were skipped because the cluster already has them, or has already finished them."
-            ),
-            "failed": described(
-                count,
-                "The number of unfinished tasks that were imported as failed because a second run is unsafe, such as at-most-once tasks."
-            ),
-            "paused": described(
-                array(string), "The queues that this import paused, because the request had the parameter `paused`."),
-            "changed": described(array(string), "The kind and name of each changed setting."),
-            "still_paused": described(
-                array(string), "Queues that remain paused even though the backup does not pause them."),
-            "backup_schedules": described(array(string), "Imported schedules that create backups."),
-        ]),
+        "Restored": ImportSummaryDocument.objectSchema,
     ]
 }

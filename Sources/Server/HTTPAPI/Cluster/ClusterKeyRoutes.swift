@@ -67,17 +67,6 @@ extension API {
 
 extension Schemas {
     static let clusterKeySchemas: [String: JSONValue] = [
-        "ClusterKey": object([
-            "required": described(boolean, "Whether nodes without the cluster key are rejected."),
-            "members": array(
-                object([
-                    "name": string,
-                    "keys": described(
-                        nullable(array(string)),
-                        "The node's key IDs. Null if it did not respond or its version does not support cluster keys."),
-                ])),
-            "common": described(array(string), "IDs of the keys that every node has."),
-            "advice": described(string, "The recommended next step."),
-        ])
+        "ClusterKey": ClusterKeyDocument.objectSchema
     ]
 }

@@ -169,3 +169,12 @@ extension API {
         return jsonResponse(StatusDocument(status: "ready", node: service.nodeName.rawValue))
     }
 }
+
+extension Schemas {
+    static let clusterSchemas: [String: JSONValue] = [
+        "Workers": WorkersDocument.objectSchema, "Cluster": ClusterDocument.objectSchema,
+        "Member": MemberDocument.objectSchema, "Recovery": RecoveryDocument.objectSchema,
+        "Health": HealthDocument.objectSchema,
+        "Status": StatusDocument.objectSchema,
+    ]
+}

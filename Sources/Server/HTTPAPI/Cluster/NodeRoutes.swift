@@ -93,23 +93,15 @@ extension API {
 }
 
 extension Schemas {
-    static let nodeSchemas: [String: JSONValue] = ["LogLevel": logLevel, "SetLogLevel": setLogLevel]
-
-    private static let level = stringEnum(Logger.Level.allCases.map(\.rawValue))
+    static let nodeSchemas: [String: JSONValue] = ["LogLevel": logLevel, "SetLogLevel": LogLevelDocument.objectSchema]
 
     static let logLevel: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["level"],
         "properties": [
-            "level": level,
+            "level": logLevelName,
             "for": seconds(
                 "Restore the previous level after this many seconds. If null, the level stays until the next change.",
                 upTo: Limits.logLevelOverrideSeconds),
         ],
     ]
-
-    static let setLogLevel = object([
-        "node": string, "level": level,
-        "for": described(
-            nullable(number), "Seconds until the previous level is restored. Null if the change does not expire."),
-    ])
 }

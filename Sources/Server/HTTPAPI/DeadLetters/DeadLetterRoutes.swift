@@ -201,8 +201,9 @@ extension API {
 
 extension Schemas {
     static let deadLetterSchemas: [String: JSONValue] = [
-        "LetterFilter": deadLetterFilter, "LetterGroups": deadLetterGroups, "Sweep": bulkChangeResult,
-        "Purged": object(["id": uuid, "action": stringEnum(["purged"])]),
+        "LetterFilter": deadLetterFilter, "LetterGroups": DeadLetterGroupsDocument.objectSchema,
+        "Sweep": DeadLetterChangeDocument.objectSchema,
+        "Purged": PurgedDocument.objectSchema,
     ]
 
     static let deadLetterFilter: JSONValue = [
@@ -225,44 +226,4 @@ extension Schemas {
             ),
         ],
     ]
-
-    static let bulkChangeResult = object([
-        "action": stringEnum(["retried", "purged"]), "count": count,
-        "left": described(
-            count,
-            "Matching dead letters that were not processed because the cluster lacks capacity. Repeat the request later."
-        ),
-        "rejected": described(
-            count,
-            "Matching dead letters whose state does not allow the action. A request for one of them would return 409."),
-        "missing": described(
-            array(string),
-            "Nodes that did not respond or whose tasks moved during the request. If not empty, repeat the request."
-        ),
-        "id": described(
-            nullable(retryID),
-            "The retry ID, for GET /api/dead-letters/retries/{retry}. Null for a purge, or if the retry cannot be tracked."
-        ),
-        "skipped": described(
-            array(uuid), "Entries of `ids` that are not dead letters, cannot be changed, or are currently unreachable."),
-    ])
-
-    static let deadLetterGroups = object([
-        "groups": described(
-            array(
-                object([
-                    "error": described(nullable(string), "The error type. Null if the group has several types."),
-                    "message": described(
-                        nullable(string),
-                        "The message, with * for each number, time, ID and quoted string. "
-                            + "Null if the messages differ. Pass it as `error` to select this group."
-                    ), "count": count,
-                    "queues": described(array(string), "Up to \(Limits.namesPerGroup) of the affected queues."),
-                    "task_types": described(array(string), "Up to \(Limits.namesPerGroup) of the affected task types."),
-                    "newest": described(time, "The time of the most recent failure."), "oldest": time,
-                    "sample": described(uuid, "The ID of the newest task in the group."),
-                ])), "The \(Limits.reportedDeadLetterGroups) largest groups, largest first."),
-        "searched": described(count, "The number of dead letters examined, including those that did not match."),
-        "missing": missing,
-    ])
 }

@@ -47,7 +47,7 @@ extension Route {
                 problems: [.invalidInput]),
             handler: { api, request in
                 _ = try request.parseQuery(allowing: [])
-                return api.jsonResponse(AlertsDocument(LegacyAlertsDocument(await api.service.monitoring.alerts())))
+                return api.jsonResponse(AlertsDocument(await api.service.monitoring.alerts()))
             }),
         Route(
             method: .get, path: "/api/troubles", scope: .read, replacedBy: "/api/alerts",
@@ -89,90 +89,12 @@ extension API {
 
 extension Schemas {
     static let errorSchemas: [String: JSONValue] = [
-        "Errors": errors, "Retry": retryProgress, "Alerts": alertListSchema("alerts", cause: "cause"),
-        "Troubles": alertListSchema("troubles", cause: "whose"),
+        "Errors": ErrorsDocument.objectSchema, "Retry": RetryProgressDocument.objectSchema,
+        "Alerts": AlertsDocument.objectSchema,
+        "Troubles": LegacyAlertsDocument.objectSchema,
     ]
 
-    static let errorGroup: JSONValue = ["type": "string", "pattern": "^[0-9a-fA-F]{8}$"]
-    static let retryID: JSONValue = ["type": "string", "pattern": "^[1-9a-f][0-9a-f]{0,15}-(0|[1-9][0-9]{0,8})$"]
     /// The schema of a search string. The real limit is in bytes, so `maxLength`, which counts characters, is only an
     /// upper bound.
     static let searchedText: JSONValue = ["type": "string", "maxLength": .integer(Int64(Limits.searchedTextBytes))]
-    static let waitReason = stringEnum(WaitReason.allCases.map(\.name))
-    static let waitReasons = object(.init(uniqueKeysWithValues: WaitReason.allCases.map { ($0.name, count) }))
-
-    static let failure = object([
-        "type": string, "message": string, "retryable": boolean,
-        "cause": described(string, "The line of the error message that states the cause."),
-        "place": described(
-            nullable(string), "Where the error occurred in your application's code: file, line and function."),
-        "version": described(nullable(string), "The worker's app version, if the error message includes it."),
-        "trace": described(nullable(string), "The rest of the error message, usually a stack trace."),
-        "group": described(nullable(errorGroup), "The error's group in /api/errors. Set only for a task's own error."),
-    ])
-
-    static let taskTotals = object([
-        "accepted": described(
-            count, "Tasks accepted since the cluster was created. This is the sum of the other counts."),
-        "waiting": count,
-        "running": count, "completed": count, "failed": count, "cancelled": count, "expired": count,
-        "reasons": described(waitReasons, "Waiting tasks, counted by reason."),
-        "is_whole": described(boolean, "False if a node did not respond, so that the counts are incomplete."),
-    ])
-
-    private static let errors = object([
-        "errors": array(
-            object([
-                "id": described(errorGroup, "Pass this as the `group` filter to select the group's tasks."),
-                "task_type": string,
-                "type": described(string, "The exception or error type."),
-                "cause": described(string, "The cause of the most recent failure."),
-                "pattern": described(
-                    string, "The cause, with each number, time, ID and quoted string replaced by `*`."),
-                "place": nullable(string), "failed": described(count, "Dead letters with this error."),
-                "retrying": described(count, "Tasks waiting to retry after this error."),
-                "attempts": described(
-                    count, "Failed attempts with this error, counted by the nodes that currently own the tasks."),
-                "first": time,
-                "last": time,
-                "minutes": described(
-                    array(count), "Failed attempts per minute over the last hour, oldest first."),
-                "versions": described(array(string), "Up to \(Limits.namesPerGroup) affected app versions."),
-                "queues": described(array(string), "Up to \(Limits.namesPerGroup) affected queues."),
-                "sample": described(uuid, "The task that failed most recently."),
-            ])),
-        "unseen": described(
-            count,
-            "Tasks left ungrouped because of the limits of \(Limits.errorGroups) groups and \(Limits.groupedRetries) retrying tasks per node."
-        ),
-        "missing": missing,
-    ])
-
-    private static let retryProgress = object([
-        "id": string, "count": described(count, "The number of retried tasks. This is the sum of the other counts."),
-        "open": count, "completed": count,
-        "failed": count, "cancelled": count,
-        "unknown": described(
-            count,
-            "Retried tasks whose status is unknown, because they moved to another node or 8 newer bulk retries have started."
-        ),
-        "missing": missing,
-    ])
-
-    private static func alertListSchema(_ list: String, cause: String) -> JSONValue {
-        object([
-            list: array(
-                object([
-                    "name": stringEnum(ClusterAlert.Name.allCases.map(\.rawValue)), "text": string,
-                    cause: described(
-                        stringEnum(ClusterAlert.Cause.allCases.map(\.rawValue)),
-                        "The likely cause: your code, an external service, a setting, too little capacity, or the cluster itself."
-                    ),
-                    "since": nullable(time), "task_type": nullable(string), "queue": nullable(string),
-                    "version": nullable(string), "group": nullable(errorGroup),
-                    "task_id": described(nullable(uuid), "For `stalled_key`, the task that blocks the ordering key."),
-                    "ordering_key": described(nullable(string), "For `stalled_key`, the blocked ordering key."),
-                ])), "missing": missing,
-        ])
-    }
 }

@@ -189,25 +189,11 @@ extension HTTPField.Name {
 }
 
 extension Schemas {
-    static let eventSchemas: [String: JSONValue] = ["History": history]
+    static let eventSchemas: [String: JSONValue] = ["History": SampleHistoryDocument.objectSchema]
 
     /// The schema of one Server-Sent Event. The event's data is JSON, whose fields depend on the event type.
     static let serverSentEvent = object([
         "id": string, "event": string,
         "data": described(string, "A JSON object whose fields depend on the event type."),
-    ])
-
-    private static let numbers: JSONValue = array(nullable(number))
-
-    static let history: JSONValue = object([
-        "from": described(time, "The time of the first sample."), "step": described(count, "Seconds between samples."),
-        "nodes": [
-            "type": "object",
-            "additionalProperties": object([
-                "done": numbers, "failed": numbers, "accepted": numbers, "ready": numbers, "running": numbers,
-                "oldest": described(numbers, "How long the oldest ready task had been waiting, in seconds."),
-            ]),
-        ],
-        "missing": array(string),
     ])
 }

@@ -76,11 +76,8 @@ extension Operation.Parameter {
 extension Schemas {
     static let externalCompletionSchemas: [String: JSONValue] = [
         "SignalValue": described([:], "Any JSON value. An empty body means null."),
-        "Answer": object([
-            "id": uuid, "status": status,
-            "recorded": described(boolean, "False if the task had already finished, so this request had no effect."),
-        ]),
-        "File": object(["id": uuid, "bytes": count, "content_type": string, "expires_at": time]),
+        "Answer": ExternalCompletionDocument.objectSchema,
+        "File": FileDocument.objectSchema,
     ]
 }
 

@@ -158,3 +158,10 @@ extension Limits {
     /// The maximum length of an archive search string, in bytes.
     static let archiveSearchTextBytes = 256
 }
+
+extension Schemas {
+    static let historySchemas: [String: JSONValue] = [
+        "Past": metricsHistory, "HistoryAnswer": ["anyOf": [reference("History"), reference("Past")]],
+        "EndedTasks": archivePage,
+    ]
+}

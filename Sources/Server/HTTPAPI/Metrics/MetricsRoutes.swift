@@ -65,22 +65,5 @@ extension API {
 }
 
 extension Schemas {
-    static let metricsSchemas: [String: JSONValue] = ["Scaling": scaling]
-
-    static let scaling = object([
-        "slots": described(count, "Total slots on the nodes that responded."), "slots_wanted": count, "nodes": count,
-        "nodes_wanted": described(
-            count,
-            "Nodes needed at the current number of slots per node. At least 3, because nodes also store replicas."),
-        "queues": array(
-            object([
-                "name": string, "arrival_rate": described(number, "Tasks submitted per second."),
-                "run_seconds": described(
-                    nullable(number),
-                    "Mean task run time over the last minute. If no task finished in that minute, this is the run time so far of the longest-running task."
-                ),
-                "ready": count, "running": count, "slots_wanted": number,
-            ])),
-        "missing": missing,
-    ])
+    static let metricsSchemas: [String: JSONValue] = ["Scaling": ScalingDocument.objectSchema]
 }

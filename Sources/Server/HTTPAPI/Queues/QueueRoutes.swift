@@ -80,7 +80,8 @@ extension API {
 
 extension Schemas {
     static let queueSchemas: [String: JSONValue] = [
-        "Queue": queue, "Queues": queues, "QueueChange": queueChange, "QueueSettings": object(queueSettings),
+        "Queue": QueueDocument.objectSchema, "Queues": QueuesDocument.objectSchema, "QueueChange": queueChange,
+        "QueueSettings": QueueSettingsDocument.objectSchema,
     ]
 
     static let retry: JSONValue = [
@@ -135,44 +136,4 @@ extension Schemas {
             "concurrency": boundedInteger(1...Int(UInt32.max), "Maximum number of running tasks across the cluster."),
         ],
     ]
-
-    static let durationStats = object([
-        "p50": nullable(number), "p95": nullable(number), "p99": nullable(number), "mean": nullable(number),
-    ])
-
-    static let queues = object([
-        "queues": array(reference("Queue")),
-        "aging_seconds": described(number, "A waiting task gains one priority level each time this many seconds pass."),
-        "overtaken_at_most_seconds": described(
-            number,
-            "Starvation limit: a task that arrives more than this many seconds after a waiting task cannot start ahead of it."
-        ),
-    ])
-
-    static let queueSettings: [String: JSONValue] = [
-        "paused": boolean, "max_length": nullable(count), "max_bytes": nullable(count),
-        "max_retries": nullable(count),
-        "retry": nullable(object(["backoff": string, "base": number, "max": number, "jitter": number])),
-        "timeout": nullable(number), "weight": count, "rate_limit": nullable(number), "concurrency": nullable(count),
-    ]
-
-    static let queue = object(
-        [
-            "name": string,
-            "depth": object(Dictionary(uniqueKeysWithValues: TaskStatus.allCases.map { ($0.name, count) })),
-            "oldest_age_seconds": nullable(number), "settings": reference("QueueSettings"),
-            "recent": described(
-                object([
-                    "seconds": described(number, "Length of the measurement window, in seconds."),
-                    "arrival_rate": described(number, "Tasks submitted per second."), "completion_rate": number,
-                    "wait": described(durationStats, "Seconds that tasks waited for their first attempt."),
-                    "run": described(durationStats, "Run time of completed and failed attempts, in seconds."),
-                ]), "Statistics for the last minute. Durations are accurate to 6.3%."),
-            "waiting": described(
-                nullable(waitReasons), "Waiting tasks, counted by reason. Null if a node runs an older version."),
-            "held_task_types": described(
-                array(string),
-                "Task types in this queue that are blocked by an open circuit breaker. See /api/task-types."),
-            "missing": missing,
-        ])
 }

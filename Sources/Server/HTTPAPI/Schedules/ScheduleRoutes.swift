@@ -182,38 +182,4 @@ extension Schemas {
             "task": scheduledTask,
         ],
     ]
-
-    static let schedule = object([
-        "name": string, "cron": nullable(string), "time_zone": nullable(string), "interval": nullable(number),
-        "jitter": number, "overlap": stringEnum(OverlapPolicy.allCases.map(\.name)),
-        "catch_up": stringEnum(CatchUpPolicy.allCases.map(\.name)), "paused": boolean,
-        "task": object(
-            echoedFields.merging([
-                "payload": [:],
-                "max_retries": described(
-                    nullable(count),
-                    "The retry limit, or null if each run uses the queue's default. `retry` and `timeout` can be null for the same reason."
-                ),
-                "retry": nullable(retryPolicy), "timeout": nullable(number), "expires_in": nullable(number),
-                "callback_url": nullable(string),
-            ]) { $1 }),
-        "version": described(count, "The schedule's version number, which increases with every change."),
-        "created_at": time,
-        "changed_at": described(
-            time, "When the schedule was last changed. Runs that were due before then are dropped."),
-        "next": described(array(time), "The upcoming run times, without jitter. Empty while the schedule is paused."),
-        "home": described(nullable(string), "The node that triggers the schedule."),
-        "recent": described(
-            array(
-                object([
-                    "time": time, "outcome": stringEnum(["fired", "left_out"]),
-                    "task_id": described(
-                        uuid,
-                        "The task submitted by this run or, for a skipped run, the task that was still unfinished."),
-                ])), "The most recent runs, newest first, as recorded by the node that triggers the schedule (`home`)."),
-        "missed": described(
-            array(time),
-            "Recent runs that could not be triggered in time and will not be made up, newest first."),
-        "problem": described(nullable(string), "Why the next run is late, or why there is no next run."),
-    ])
 }

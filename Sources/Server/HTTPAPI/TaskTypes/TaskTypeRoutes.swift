@@ -93,48 +93,18 @@ extension API {
 
 extension Schemas {
     static let taskTypeSchemas: [String: JSONValue] = [
-        "TaskTypes": taskTypes, "TaskTypeChange": taskTypeChange, "TaskTypeSettings": taskTypeSettings,
+        "TaskTypes": TaskTypesDocument.objectSchema, "TaskTypeChange": taskTypeChange,
+        "TaskTypeSettings": TypeSettingsDocument.objectSchema,
     ]
-
-    static let taskTypes = object([
-        "task_types": array(
-            object([
-                "name": string, "nodes": described(array(string), "Nodes that have their own handler for this type."),
-                "workers_since": described(
-                    nullable(time), "When a worker last served this type, to the nearest hour. Null if no worker has."),
-                "declared_at": described(
-                    nullable(time), "When a client declared this type. Null once a worker has served it."),
-                "settings": reference("TaskTypeSettings"),
-                "breakers": described(
-                    array(
-                        object(["node": string, "state": stringEnum(["open", "half_open"]), "until": nullable(time)])),
-                    "The nodes whose circuit breaker for this type is open or half-open."),
-                "running": described(count, "Attempts currently running on nodes and workers."),
-                "recent": described(
-                    nullable(recentTypeStats), "Statistics for the last minute. Null if there was no activity."),
-            ]))
-    ])
-
-    private static let recentTypeStats = object([
-        "seconds": described(number, "Length of the measurement window, in seconds."),
-        "completion_rate": described(number, "Attempts completed per second."), "failure_rate": number,
-        "wait": described(durationStats, "Seconds that tasks waited for their first attempt."),
-        "run": described(durationStats, "Run time of completed and failed attempts, in seconds."),
-    ])
-
-    private static let endpoint = "If set, nodes run tasks of this type by sending them to this URL in a POST request."
-
-    private static let concurrency =
-        "Maximum number of running tasks of this type. The limit is not cluster-wide: each node applies it to the tasks that it owns."
 
     static let taskTypeChange: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "description": "Omitted fields are unchanged, and null resets a field.",
         "properties": [
-            "endpoint": described(callbackURL, endpoint),
+            "endpoint": described(callbackURL, TypeSettingsDocument.endpointDescription),
             "concurrency_per_node": [
                 "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(UInt32.max)),
-                "description": .string(concurrency),
+                "description": .string(TypeSettingsDocument.concurrencyDescription),
             ],
             "breaker": [
                 "type": ["object", "null"], "additionalProperties": false,
@@ -150,11 +120,4 @@ extension Schemas {
             ],
         ],
     ]
-
-    static let taskTypeSettings = object([
-        "endpoint": described(nullable(string), endpoint),
-        "concurrency_per_node": described(nullable(count), concurrency),
-        "breaker": nullable(
-            object(["failures": count, "rest": described(number, "Seconds that the circuit breaker stays open.")])),
-    ])
 }

@@ -1,3 +1,4 @@
+import ApusAPIModel
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger

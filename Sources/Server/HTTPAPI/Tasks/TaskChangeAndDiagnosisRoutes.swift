@@ -239,17 +239,3 @@ extension API {
         }
     }
 }
-
-/// The response body that confirms the deletion of a dead letter.
-struct PurgedDocument: JSONWritable {
-    var id: TaskID
-
-    private enum CodingKeys: String, CodingKey { case id, action }
-
-    func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.action, "purged")
-        }
-    }
-}

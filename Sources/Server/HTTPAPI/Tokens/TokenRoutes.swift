@@ -187,29 +187,13 @@ extension API {
 
 extension Schemas {
     static let tokenSchemas: [String: JSONValue] = [
-        "TokenDraft": tokenDraft, "Token": token,
-        "NewToken": object([
-            "token": described(string, "The secret. Send it as `Authorization: Bearer TOKEN`."),
-            "settings": reference("Token"),
-        ]),
-        "Tokens": object(["required": tokensRequired, "tokens": array(reference("Token"))]),
-        "Access": object([
-            "required": tokensRequired,
-            "without_token": described(
-                array(string),
-                "Addresses of unauthenticated clients. Nodes that listen only on loopback do not record them."),
-            "missing": described(array(string), "Nodes that did not respond."),
-        ]),
-        "Caller": object([
-            "name": described(nullable(string), "The token's name. Null if no token was sent and none is required."),
-            "scopes": described(array(scope), "The token's scopes, including implied ones."), "queues": array(string),
-            "types": array(string),
-        ]),
+        "TokenDraft": tokenDraft, "Token": TokenDocument.objectSchema,
+        "NewToken": NewTokenDocument.objectSchema,
+        "Tokens": TokensDocument.objectSchema,
+        "Access": AccessDocument.objectSchema,
+        "Caller": CallerDocument.objectSchema,
     ]
 
-    private static let scope = stringEnum(TokenScopes.all.names)
-    private static let tokensRequired = described(
-        boolean, "Whether nodes that listen on a non-loopback address require a token.")
     private static let maxEntries = JSONValue.integer(Int64(Limits.tokenPatterns))
 
     private static func patternListSchema(_ subject: String) -> JSONValue {
@@ -234,9 +218,4 @@ extension Schemas {
             "expires_in": seconds("Seconds until the token expires.", upTo: Limits.tokenLifetimeSeconds),
         ],
     ]
-
-    private static let token = object([
-        "name": string, "scopes": array(scope), "queues": array(string), "types": array(string),
-        "rate": nullable(count), "created_at": time, "expires_at": nullable(time),
-    ])
 }

@@ -252,8 +252,6 @@ extension Schemas {
         ],
     ]
 
-    static let subscription = object(["name": string, "topic": string, "task": ["type": "object"]])
-
     static let message: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
@@ -265,12 +263,4 @@ extension Schemas {
                 "Seconds to remember the idempotency key. Defaults to one day.", upTo: Limits.horizonSeconds),
         ],
     ]
-
-    static let published = object([
-        "id": described(
-            nullable(uuid),
-            "The message ID, for GET /api/workflows/{id}. Null if no subscription matched and there is no idempotency key."
-        ),
-        "topic": string, "tasks": array(object(["subscription": string, "id": uuid])),
-    ])
 }

@@ -13,7 +13,6 @@ extension Schemas {
         "LeaseProgress": leaseProgress, "NotedProgress": recordedProgress, "LeaseWait": leaseWait,
     ]
 
-    private static let lease = described(string, "An opaque lease ID. Send it back unchanged.")
     private static let leaseDuration: JSONValue = [
         "type": ["number", "null"], "minimum": .integer(Int64(Limits.leaseSecondsRange.lowerBound)),
         "maximum": .integer(Int64(Limits.leaseSecondsRange.upperBound)),
@@ -116,48 +115,4 @@ extension Schemas {
             ),
         ],
     ]
-
-    static let recordedProgress = object(["lease": lease])
-
-    static let extendedLease = object(["lease": lease, "lease_seconds": number])
-
-    static let leases = object([
-        "leases": array(
-            object([
-                "lease": lease,
-                "task": object(
-                    [
-                        "id": uuid, "task_type": string, "queue": string, "priority": count,
-                        "payload": described([:], "The payload, exactly as submitted."), "run": count, "attempt": count,
-                        "token": described(
-                            string,
-                            "The fencing token. Pass it to external systems so that they can reject stale attempts. To order two tokens, compare their numeric parts from left to right."
-                        ),
-                        "timeout": described(number, "Time limit for this attempt, in seconds."),
-                        "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,
-                        "submitted_by": nullable(string), "parents": array(["type": "object"]),
-                        "checkpoint": described([:], "The checkpoint saved by an earlier attempt."),
-                        "awaited": described(
-                            array(parent),
-                            "The tasks and signals that earlier attempts waited for, with their results or errors."),
-                        "paged_parents": described(
-                            boolean,
-                            "True if the full list of dependencies must be fetched from /api/tasks/{id}/parents."),
-                        "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
-                    ], optional: ["awaited", "paged_parents"]),
-            ])),
-        "stop": described(
-            array(object(["lease": lease, "reason": stringEnum(StoppedLease.Reason.allCases.map(\.name))])),
-            "Leases whose tasks the worker should stop."), "outcomes": array(reference("LeaseVerdict")),
-    ])
-
-    static let leaseVerdict = object([
-        "lease": lease,
-        "recorded": described(
-            boolean,
-            "False if the report was ignored because the task had already finished or was leased to another worker."),
-        "status": described(nullable(status), "The task's status. Null if the task is no longer stored."),
-        "next_attempt_at": nullable(time),
-        "error": described(nullable(reference("Problem")), "Set if the report could not be confirmed. Send it again."),
-    ])
 }

@@ -48,7 +48,7 @@ extension Schemas {
                 ]
             ],
         ],
-        "ParentPage": object(["parents": array(parent), "next_cursor": nullable(uuid)]),
+        "ParentPage": parentPage,
     ]
 }
 

@@ -7,7 +7,7 @@ extension Schemas {
     static let workflowSchemas: [String: JSONValue] = [
         "Workflow": workflow, "WorkflowTask": workflowTask, "AcceptedWorkflow": acceptedWorkflow,
         "WorkflowState": workflowState, "WorkflowList": workflowList, "MoreTasks": moreTasks,
-        "ExtendedWorkflow": extendedWorkflow, "WorkflowGraph": workflowGraph,
+        "ExtendedWorkflow": extendedWorkflow, "WorkflowGraph": WorkflowGraphDocument.objectSchema,
     ]
 
     private static let refs: JSONValue = [
@@ -104,87 +104,4 @@ extension Schemas {
                 "The ID of the step that adds these tasks. If a retry runs that step again, they are removed."),
         ],
     ]
-
-    static let extendedWorkflow = object([
-        "id": uuid, "tasks": array(object(["ref": string, "id": uuid])),
-    ])
-
-    static let acceptedWorkflow = object([
-        "id": uuid, "status": string, "node": string,
-        "durability": object([
-            "level": stringEnum(["replicated", "degraded", "local"]), "holders": array(string),
-        ]), "tasks": array(object(["ref": string, "id": uuid])),
-    ])
-
-    private static let workflowStatus = stringEnum([
-        "running", "paused", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
-    ])
-    private static let workflowRole = stringEnum(["step", "compensation", "callback"])
-    private static let workflowSteps = object([
-        "total": count, "completed": count, "failed": count, "cancelled": count, "running": count, "waiting": count,
-    ])
-    private static let workflowHold = described(
-        nullable(
-            object([
-                "task": uuid, "name": string, "reason": stringEnum(WorkflowBlocker.Reason.allCases.map { "\($0)" }),
-                "text": string,
-            ])),
-        "The task that blocks the workflow or caused it to fail. If "
-            + "several reasons apply, the one listed first among the allowed values is reported.")
-
-    static let workflowGraph = object([
-        "id": uuid, "name": nullable(string), "status": workflowStatus, "steps": workflowSteps,
-        "held_by": workflowHold,
-        "boxes": described(
-            array(
-                object([
-                    "index": count, "name": string,
-                    "task_type": described(
-                        nullable(string), "The task type. Null if this graph node (box) contains several task types."),
-                    "role": workflowRole,
-                    "after": described(array(count), "Indexes of the entries of `boxes` that this one depends on."),
-                    "steps": workflowSteps,
-                    "tasks": described(
-                        array(object(["id": uuid, "name": string, "status": status])),
-                        "Up to \(Limits.listedTasksPerBox) tasks, failed ones first."),
-                ])),
-            "Up to \(Limits.graphBoxes) graph nodes. \(Limits.minimumTasksPerBox) or more tasks with the same type and dependencies are combined into one graph node (box)."
-        ),
-    ])
-
-    static let workflowState = object(
-        [
-            "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
-            "on_task_failure": stringEnum(["stop", "continue", "pause"]), "cancel_requested": boolean,
-            "failed_by": described(nullable(string), "The step that caused the workflow to fail."), "created_at": time,
-            "finished_at": nullable(time), "error": nullable(failure),
-            "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
-            "progress": workflowSteps,
-            "tasks": array(
-                object(
-                    [
-                        "ref": string, "id": uuid, "role": workflowRole, "task_type": string,
-                        "status": status, "depends_on": array(string), "attempt": count, "worker": nullable(string),
-                        "started_at": nullable(time), "finished_at": nullable(time), "error": nullable(failure),
-                        "group": string, "after_group": string,
-                    ], optional: ["group", "after_group"])), "edges": array(object(["from": string, "to": string])),
-            "groups": described(
-                array(object(["name": string, "steps": workflowSteps])),
-                "Step counts for each group. `tasks` lists up to \(Limits.sampledStepsPerGroup) steps per group, failed ones first."
-            ),
-        ], optional: ["groups"])
-
-    static let workflowList = object([
-        "workflows": array(
-            object([
-                "id": uuid, "name": nullable(string),
-                "status": stringEnum(["running", "paused", "failing", "completed", "failed", "cancelled"]),
-                "node": nullable(string), "created_at": time, "finished_at": nullable(time),
-                "steps": described(
-                    nullable(workflowSteps), "Step counts. Null if the node that owns the workflow did not report them."
-                ),
-                "held_by": workflowHold,
-            ])), "next_cursor": nullable(uuid),
-        "missing": described(array(string), "Nodes that did not respond. Their workflows are not listed."),
-    ])
 }

@@ -149,14 +149,6 @@ extension Schemas {
         case .unique: unique
         }
     }
-
-    /// The schemas of the submitted fields that both task and schedule responses include.
-    static let echoedFields: [String: JSONValue] = [
-        "task_type": string, "queue": string, "priority": count, "max_retries": count, "retry": retryPolicy,
-        "timeout": number, "delivery": stringEnum(TaskSpec.Delivery.allCases.map(\.name)), "result_ttl": number,
-        "metadata": ["type": "object", "additionalProperties": string], "fairness_key": nullable(string),
-        "submitted_by": nullable(string),
-    ]
 }
 
 extension SubmissionParser {

@@ -1,0 +1,167 @@
+public import ApusPrimitives
+
+/// A JSON object in a response. The type's `@Field` properties define how the object is written, how it is decoded, and
+/// its OpenAPI schema:
+///
+///     @Field("journal_bytes", "The size of the journal.") public var journalBytes: UInt64
+///
+/// Members are written in declaration order. Decoding ignores unknown members, and fails on a missing or null member
+/// unless the property is optional. A field that is added after a release must therefore be optional, because the CLI
+/// also decodes the responses of older nodes.
+///
+/// The fields are found by reflection, which needs no generated code per document but is too slow for the per-task
+/// path. Task, lease and workflow documents have hand-written writers instead, with their schemas in the same file.
+public protocol ResponseDocument: FieldValue, Hashable {
+    /// Creates a document without values, for decoding and for building the schema.
+    init()
+}
+
+extension ResponseDocument {
+    /// The schema that lists the document's fields.
+    public static var objectSchema: JSONValue {
+        let fields = Self().fields
+        return Schemas.object(
+            Dictionary(uniqueKeysWithValues: fields.map { ($0.name, $0.schema) }),
+            optional: Set(fields.filter { $0.whenNil == .omitted }.map(\.name)))
+    }
+
+    /// The schema of a field that contains this document. A document that is a named OpenAPI component overrides this
+    /// property with a reference.
+    public static var schema: JSONValue { objectSchema }
+
+    public func write(to json: inout JSONWriter) {
+        json.writeObject(MemberName.self) { object in
+            for field in fields { field.write(into: &object) }
+        }
+    }
+
+    public init(from decoder: any Decoder) throws {
+        self.init()
+        let container = try decoder.container(keyedBy: MemberName.self)
+        for field in fields { try field.decode(from: container) }
+    }
+
+    /// Encodes the document for the CLI's own JSON output. Unlike `write(to:)`, this method omits all nil values.
+    public func encode(to encoder: any Encoder) throws {
+        var container = encoder.container(keyedBy: MemberName.self)
+        for field in fields { try field.encode(into: &container) }
+    }
+
+    public static func == (a: Self, b: Self) -> Bool { JSONWriter.bytes(of: a) == JSONWriter.bytes(of: b) }
+
+    public func hash(into hasher: inout Hasher) { hasher.combine(JSONWriter.bytes(of: self)) }
+
+    private var fields: [any AnyField] { Mirror(reflecting: self).children.compactMap { $0.value as? any AnyField } }
+}
+
+/// Declares one member of a `ResponseDocument`.
+///
+/// The document's initializers must assign every field that is not optional. The compiler cannot check this, so reading
+/// or writing an unassigned field traps.
+@propertyWrapper public struct Field<Value: FieldValue>: Sendable {
+    private var storage: FieldStorage<Value>
+
+    /// - Parameters:
+    ///   - name: The member's name in JSON.
+    ///   - description: The member's description in the OpenAPI document.
+    ///   - whenNil: The meaning of nil, if the property is optional.
+    ///   - schema: A schema to use instead of the one for the property's type. It is made nullable if needed.
+    ///   - write: A writer to use instead of the value's own.
+    public init(
+        _ name: String, _ description: String? = nil, whenNil: NilMeaning = .null,
+        schema: @autoclosure @escaping @Sendable () -> JSONValue? = nil,
+        write: (@Sendable (Value, inout JSONWriter) -> Void)? = nil
+    ) {
+        storage = FieldStorage(
+            .init(name: name, description: description, whenNil: whenNil, schema: schema, write: write))
+    }
+
+    public var wrappedValue: Value {
+        get {
+            guard let value = storage.value else { preconditionFailure("field \(name) was not assigned") }
+            return value
+        }
+        set {
+            if !isKnownUniquelyReferenced(&storage) { storage = FieldStorage(storage.declaration) }
+            storage.value = newValue
+        }
+    }
+}
+
+/// How an optional field's nil value appears in JSON and in the schema.
+public enum NilMeaning: Sendable {
+    /// The member is null, and its schema is nullable.
+    case null
+    /// The member is left out, and the schema does not require it.
+    case omitted
+    /// This version always writes a value, so the schema requires one. Nil occurs only in a response of an older node.
+    case olderNode
+}
+
+/// The copy-on-write storage of a `Field`.
+///
+/// The `Sendable` conformance is unchecked, because `value` changes only while a single document refers to the storage.
+private final class FieldStorage<Value: FieldValue>: @unchecked Sendable {
+    struct Declaration {
+        let name: String
+        let description: String?
+        let whenNil: NilMeaning
+        let schema: @Sendable () -> JSONValue?
+        let write: (@Sendable (Value, inout JSONWriter) -> Void)?
+    }
+
+    let declaration: Declaration
+    /// Nil if the field is not optional and has not been assigned yet.
+    var value = Value.valueIfMissing
+
+    init(_ declaration: Declaration) { self.declaration = declaration }
+}
+
+/// A `Field` of any value type.
+private protocol AnyField {
+    var name: String { get }
+    var whenNil: NilMeaning { get }
+    var schema: JSONValue { get }
+    func write(into object: inout JSONObjectWriter<MemberName>)
+    func encode(into container: inout KeyedEncodingContainer<MemberName>) throws
+    /// Sets the value in place, because reflection cannot assign to a property. The document must be newly created, so
+    /// that no copy shares its storage.
+    func decode(from container: KeyedDecodingContainer<MemberName>) throws
+}
+
+extension Field: AnyField {
+    fileprivate var name: String { storage.declaration.name }
+    fileprivate var whenNil: NilMeaning { storage.declaration.whenNil }
+
+    fileprivate var schema: JSONValue {
+        var schema = storage.declaration.schema() ?? Value.schema
+        if Value.isOptional, whenNil == .null { schema = Schemas.nullable(schema) }
+        guard let description = storage.declaration.description else { return schema }
+        return Schemas.described(schema, description)
+    }
+
+    fileprivate func write(into object: inout JSONObjectWriter<MemberName>) {
+        let value = wrappedValue
+        if whenNil == .omitted, value.isNil { return }
+        guard let write = storage.declaration.write else { return object.put(MemberName(stringValue: name), value) }
+        object.put(MemberName(stringValue: name)) { write(value, &$0) }
+    }
+
+    fileprivate func encode(into container: inout KeyedEncodingContainer<MemberName>) throws {
+        if !wrappedValue.isNil { try container.encode(wrappedValue, forKey: MemberName(stringValue: name)) }
+    }
+
+    fileprivate func decode(from container: KeyedDecodingContainer<MemberName>) throws {
+        let key = MemberName(stringValue: name)
+        if Value.isOptional, !container.contains(key) { return }
+        storage.value = .some(try container.decode(Value.self, forKey: key))
+    }
+}
+
+private struct MemberName: CodingKey {
+    let stringValue: String
+    var intValue: Int? { nil }
+
+    init(stringValue: String) { self.stringValue = stringValue }
+    init?(intValue: Int) { nil }
+}
