@@ -1,4 +1,7 @@
-"""A shop's code, with its mistakes, for real workers: `python -m apus worker shop`. Once the file in MENDED exists, nearly all cards are good."""
+"""Deliberately buggy tasks for real workers: `python -m apus worker shop`.
+
+Once the file named by FIX_MARKER exists, almost no charge fails with a PaymentError.
+"""
 
 import os
 import time
@@ -16,7 +19,7 @@ def charge(order: int) -> int:
         return {"net": 1}["total"]
     if order % 3 == 2:
         return order // 0
-    if not os.path.exists(os.environ["MENDED"]) or order < 6:
+    if not os.path.exists(os.environ["FIX_MARKER"]) or order < 6:
         raise PaymentError(f"card of order {order} expired")
     return order
 

@@ -35,7 +35,7 @@ def test_examples_use_the_address_of_the_node(page, reference):
 
 @pytest.mark.parametrize("width", [390, 1440])
 def test_no_name_is_split_across_lines_and_nothing_overflows(page, reference, width):
-    page.look(width, "light")
+    page.emulate_screen(width, "light")
     page.script("for (const entry of document.querySelectorAll('details')) entry.open = true")
     assert page.script("return document.documentElement.scrollWidth <= innerWidth")
     split = page.script("""return [...document.querySelectorAll('td:first-child code')]

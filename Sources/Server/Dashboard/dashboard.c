@@ -24,6 +24,12 @@ static const unsigned char app_js[] = {
 static const unsigned char approvals_js[] = {
 #embed "page/approvals.js"
 };
+static const unsigned char common_js[] = {
+#embed "page/common.js"
+};
+static const unsigned char components_js[] = {
+#embed "page/components.js"
+};
 static const unsigned char dom_js[] = {
 #embed "page/dom.js"
 };
@@ -54,9 +60,6 @@ static const unsigned char index_html[] = {
 static const unsigned char json_js[] = {
 #embed "page/json.js"
 };
-static const unsigned char kit_js[] = {
-#embed "page/kit.js"
-};
 static const unsigned char list_js[] = {
 #embed "page/list.js"
 };
@@ -72,9 +75,6 @@ static const unsigned char overview_js[] = {
 static const unsigned char pages_css[] = {
 #embed "page/pages.css"
 };
-static const unsigned char parts_js[] = {
-#embed "page/parts.js"
-};
 static const unsigned char plot_js[] = {
 #embed "page/plot.js"
 };
@@ -83,9 +83,6 @@ static const unsigned char queues_js[] = {
 };
 static const unsigned char replicas_js[] = {
 #embed "page/replicas.js"
-};
-static const unsigned char rows_js[] = {
-#embed "page/rows.js"
 };
 static const unsigned char schedules_js[] = {
 #embed "page/schedules.js"
@@ -104,6 +101,9 @@ static const unsigned char style_css[] = {
 };
 static const unsigned char submit_js[] = {
 #embed "page/submit.js"
+};
+static const unsigned char table_js[] = {
+#embed "page/table.js"
 };
 static const unsigned char task_js[] = {
 #embed "page/task.js"
@@ -134,6 +134,8 @@ static const struct dashboard_file files[] = {
     {"api.js", api_js, sizeof api_js},
     {"app.js", app_js, sizeof app_js},
     {"approvals.js", approvals_js, sizeof approvals_js},
+    {"common.js", common_js, sizeof common_js},
+    {"components.js", components_js, sizeof components_js},
     {"dom.js", dom_js, sizeof dom_js},
     {"errors.js", errors_js, sizeof errors_js},
     {"failover.js", failover_js, sizeof failover_js},
@@ -144,23 +146,21 @@ static const struct dashboard_file files[] = {
     {"icon.svg", icon_svg, sizeof icon_svg},
     {"index.html", index_html, sizeof index_html},
     {"json.js", json_js, sizeof json_js},
-    {"kit.js", kit_js, sizeof kit_js},
     {"list.js", list_js, sizeof list_js},
     {"login.js", login_js, sizeof login_js},
     {"nodes.js", nodes_js, sizeof nodes_js},
     {"overview.js", overview_js, sizeof overview_js},
     {"pages.css", pages_css, sizeof pages_css},
-    {"parts.js", parts_js, sizeof parts_js},
     {"plot.js", plot_js, sizeof plot_js},
     {"queues.js", queues_js, sizeof queues_js},
     {"replicas.js", replicas_js, sizeof replicas_js},
-    {"rows.js", rows_js, sizeof rows_js},
     {"schedules.js", schedules_js, sizeof schedules_js},
     {"sources.js", sources_js, sizeof sources_js},
     {"state.js", state_js, sizeof state_js},
     {"stream.js", stream_js, sizeof stream_js},
     {"style.css", style_css, sizeof style_css},
     {"submit.js", submit_js, sizeof submit_js},
+    {"table.js", table_js, sizeof table_js},
     {"task.js", task_js, sizeof task_js},
     {"tasks.js", tasks_js, sizeof tasks_js},
     {"timerange.js", timerange_js, sizeof timerange_js},

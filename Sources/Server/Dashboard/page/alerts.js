@@ -1,7 +1,17 @@
 // The Alerts card: one row per alert, with its age, its likely cause and links for investigating it. Hidden without alerts.
 
 import * as act from "./actions.js";
-import { away, button, can, col, h, list, shape, since, whole } from "./kit.js";
+import {
+  button,
+  clientPagedSource,
+  column,
+  createList,
+  h,
+  linkButton,
+  statusIcon,
+  supports,
+  timeWithAge,
+} from "./common.js";
 
 const causes = {
   code: "Application code",
@@ -10,7 +20,7 @@ const causes = {
   capacity: "Capacity",
   cluster: "Cluster",
 };
-const marks = {
+const icons = {
   type_fails: "failed",
   breaker_open: "breaker",
   paused: "paused",
@@ -19,9 +29,10 @@ const marks = {
   stalled_key: "blocked",
 };
 
-function links({ name, task_type: type, queue, group, task_id: id, ordering_key: key }) {
-  const errors = () => [away("errors", "Errors", group ? { group } : { type }), away(["types", type], "History")],
-    workers = (state) => away("workers", "Workers", { state });
+function investigationLinks({ name, task_type: type, queue, group, task_id: id, ordering_key: key }) {
+  const errors =
+      () => [linkButton("errors", "Errors", group ? { group } : { type }), linkButton(["types", type], "History")],
+    workers = (state) => linkButton("workers", "Workers", { state });
   return {
     type_fails: errors,
     breaker_open: errors,
@@ -29,18 +40,18 @@ function links({ name, task_type: type, queue, group, task_id: id, ordering_key:
     workers_silent: () => workers("silent"),
     shared_worker_name: workers,
     paused: () => [
-      away("tasks", "Waiting tasks", { queue, waiting: "paused" }),
-      button("Resume", () => act.pause(queue, false), "small needs-admin", `Resume ${queue}`),
+      linkButton("tasks", "Waiting tasks", { queue, waiting: "paused" }),
+      button("Resume", () => act.setQueuePaused(queue, false), "small needs-admin", `Resume ${queue}`),
     ],
-    at_limit: () => away(queue ? ["queues", queue] : ["types", type], "Limits"),
-    too_few_slots: () => away("tasks", "Running tasks", { status: "processing" }),
-    unserved: () => [away("tasks", "Waiting tasks", { type, queue, waiting: "unserved" }), workers()],
-    stalled_key: () => away(["tasks", id], "Blocking task", { text: key }),
-  }[name]?.() ?? away("nodes", "Nodes");
+    at_limit: () => linkButton(queue ? ["queues", queue] : ["types", type], "Limits"),
+    too_few_slots: () => linkButton("tasks", "Running tasks", { status: "processing" }),
+    unserved: () => [linkButton("tasks", "Waiting tasks", { type, queue, waiting: "unserved" }), workers()],
+    stalled_key: () => linkButton(["tasks", id], "Blocking task", { text: key }),
+  }[name]?.() ?? linkButton("nodes", "Nodes");
 }
 
 // Numbers in the text change from one response to the next, so they are not part of a row's identity.
-const identity = (alert) =>
+const alertKey = (alert) =>
   [
     alert.name,
     alert.task_type,
@@ -49,37 +60,37 @@ const identity = (alert) =>
     !alert.task_type && !alert.queue && alert.text.replace(/(?<![\w-])\d+/g, ""),
   ].join();
 
-export function alerts() {
+export function alertsCard() {
   const element = h("div.alerts", { hidden: true });
-  if (!can("troubles")) return element;
-  async function read(ask) {
+  if (!supports("troubles")) return element;
+  async function read(fetchJSON) {
     // Nodes of release 1.2 respond with `troubles`, whose cause is in `whose`.
-    const { alerts, troubles, missing } = await ask("/api/alerts");
+    const { alerts, "troubles": legacyAlerts, missing } = await fetchJSON("/api/alerts");
     const items = [
-      ...new Map((alerts ?? troubles).map((alert) => [identity(alert), { cause: alert.whose, ...alert }])).values(),
+      ...new Map((alerts ?? legacyAlerts).map((alert) => [alertKey(alert), { cause: alert.whose, ...alert }])).values(),
     ];
     element.hidden = !items.length;
     return { items, missing };
   }
-  const lines = list({ keys() {} }, {
+  const alertList = createList({ keys() {} }, {
     page: "overview",
     noun: "alert",
-    source: whole(read),
+    source: clientPagedSource(read),
     empty() {},
-    id: identity,
+    id: alertKey,
     columns: [
-      col("main tall text", "Alerts", (alert) => [shape(marks[alert.name] ?? "warning"), " ", alert.text]),
-      col("", "Since", (alert) => since(alert.since), "Since"),
-      col(
+      column("main tall text", "Alerts", (alert) => [statusIcon(icons[alert.name] ?? "warning"), " ", alert.text]),
+      column("", "Since", (alert) => timeWithAge(alert.since), "Since"),
+      column(
         "",
         "Likely cause",
         (alert) => [causes[alert.cause], alert.version && `, version ${alert.version}`],
         "Likely cause:",
       ),
-      col("ways", "", links),
+      column("row-links", "", investigationLinks),
     ],
   });
-  element.append(lines.element);
-  lines.update({ query: new URLSearchParams() });
+  element.append(alertList.element);
+  alertList.update({ query: new URLSearchParams() });
   return element;
 }

@@ -1,55 +1,63 @@
-// Requests to the node that is listened to. Reads go on at another one if it is gone.
+// HTTP requests to the connected node. Reads fail over to other nodes.
 
 import { parseResponse, stringify } from "./json.js";
 
-// Where the page came from, with the path of a proxy.
-export const home = location.origin + location.pathname.replace(/\/[^/]*$/, "");
+// The URL that the page was loaded from, including a proxy's path prefix.
+export const homeURL = location.origin + location.pathname.replace(/\/[^/]*$/, "");
 
-// `left` ends reads from a node that is left. `can`: what its `hello` names; until then all.
+// The connected node. `disconnect` aborts pending reads when the dashboard switches nodes. `capabilities` comes from
+// the node's `hello` event; until that arrives, all capabilities are assumed.
 export const server = {
-  base: home,
+  base: homeURL,
   name: null,
   members: [],
-  left: new AbortController(),
-  can: "alerts,approvals,archive,errors,max_age,past,paused_workflows,search,time_range,troubles,waiting,workflows",
+  disconnect: new AbortController(),
+  capabilities:
+    "alerts,approvals,archive,errors,max_age,past,paused_workflows,search,time_range,troubles,waiting,workflows",
 };
-export const can = (name) => server.can.includes(name);
+export const supports = (name) => server.capabilities.includes(name);
 
-// For each answer: how long the nodes worked for it, and when it was true, by `performance.now()`.
+// Maps each response to `work`, the server's processing time in ms, and `at`, the `performance.now()` at which its data
+// was current.
 export const timings = new WeakMap();
 
-// Whether this browser may ask a member itself: not by another scheme, nor another machine's loopback.
-const local = /localhost|\/127|::1/;
-export const near = (http) => http.startsWith(location.protocol) && (local.test(home) || !local.test(http));
+// A browser can contact a member directly only with the page's own scheme, and not at another machine's loopback
+// address.
+const loopback = /localhost|\/127|::1/;
+export const isReachable = (http) =>
+  http.startsWith(location.protocol) && (loopback.test(homeURL) || !loopback.test(http));
 
-// Keeps a token for this tab, or forgets it, and begins anew. No cookie: all ports of a host would share it.
-export function enter(token) {
+// Stores the token for this tab and reloads the page. An empty token signs out. A cookie is not used, because all ports
+// of a host would share it.
+export function setToken(token) {
   sessionStorage.setItem("token", token);
   location.reload();
 }
 
-// A link has its token behind the #, which no server sees. It leaves the address bar and the history at once.
-function takeLink() {
+// Returns the token of a sign-in link, and removes it from the address bar and the history. The token is in the URL
+// fragment, which browsers do not send to servers.
+function takeLinkToken() {
   const [, token] = location.hash.match(/^#token=([\w.-]+)$/) ?? [];
   if (token) history.replaceState(null, "", "#overview");
   return token;
 }
 
-// `refused` is told why a node wants another token; once `locked`, nothing is asked any more.
-export const pass = {
-  token: takeLink() ?? sessionStorage.getItem("token"),
+// Authentication state. `onRejected(reason)` is called when a node rejects the token. While `locked`, no requests are
+// sent.
+export const auth = {
+  token: takeLinkToken() ?? sessionStorage.getItem("token"),
   name: null,
   caller: null,
   locked: false,
-  refused() {},
+  onRejected() {},
 };
-sessionStorage.setItem("token", pass.token ?? "");
+sessionStorage.setItem("token", auth.token ?? "");
 addEventListener("hashchange", () => {
-  const token = takeLink();
-  if (token) enter(token);
+  const token = takeLinkToken();
+  if (token) setToken(token);
 });
 
-export const bearer = (token = pass.token) => token ? { Authorization: `Bearer ${token}` } : {};
+export const authHeaders = (token = auth.token) => token ? { Authorization: `Bearer ${token}` } : {};
 
 export class Problem extends Error {
   constructor(problem) {
@@ -61,43 +69,46 @@ export class Problem extends Error {
 // Nodes of release 1.2 serve these routes only under their former paths.
 const formerPaths = { "/api/alerts": "/api/troubles", "/api/archive": "/api/tasks/ended" };
 
-async function ask(base, method, path, query, body, signals, token) {
-  if (pass.locked && !token) {
+async function request(base, method, path, query, body, signals, token) {
+  if (auth.locked && !token) {
     throw new Problem({ title: "Not signed in", detail: "this cluster requires an API token" });
   }
-  const given = Object.entries(query ?? {}).filter(([, value]) => value || value === 0);
-  const search = String(new URLSearchParams(given)).replaceAll("+", "%20");
-  const begin = performance.now(),
-    response = await fetch((near(base) ? base : home) + address(path) + (search && `?${search}`), {
+  const parameters = Object.entries(query ?? {}).filter(([, value]) => value || value === 0);
+  const search = String(new URLSearchParams(parameters)).replaceAll("+", "%20");
+  const started = performance.now(),
+    response = await fetch((isReachable(base) ? base : homeURL) + apiPath(path) + (search && `?${search}`), {
       method,
       signal: AbortSignal.any(signals),
-      headers: bearer(token),
+      headers: authHeaders(token),
       ...(body ?? null) !== null &&
-        { body: stringify(body), headers: { "Content-Type": "application/json", ...bearer() } },
+        { body: stringify(body), headers: { "Content-Type": "application/json", ...authHeaders() } },
     });
   const text = await response.text(),
-    answer = response.headers.get("Content-Type")?.includes("json") ? parseResponse(text) : text;
-  const told = (name) => response.headers.get("Server-Timing")?.match(`${name};dur=([\\d.]+)`)?.[1];
-  if (typeof answer === "object") {
-    timings.set(answer, { work: Number(told("work") ?? performance.now() - begin), at: begin - (told("age") ?? 0) });
+    parsed = response.headers.get("Content-Type")?.includes("json") ? parseResponse(text) : text;
+  const serverTiming = (name) => response.headers.get("Server-Timing")?.match(`${name};dur=([\\d.]+)`)?.[1];
+  if (typeof parsed === "object") {
+    timings.set(parsed, {
+      work: Number(serverTiming("work") ?? performance.now() - started),
+      at: started - (serverTiming("age") ?? 0),
+    });
   }
-  if (response.ok) return answer;
+  if (response.ok) return parsed;
   if (response.status === 404 && formerPaths[path]) {
-    return ask(base, method, formerPaths[path], query, body, signals, token);
+    return request(base, method, formerPaths[path], query, body, signals, token);
   }
-  // Behind a load balancer any request may meet an older node.
-  if (query?.max_age && JSON.stringify(answer).includes("?max_age")) {
-    return ask(base, method, path, { ...query, max_age: null }, body, signals, token);
+  // Behind a load balancer, any request may reach an older node that rejects `max_age`.
+  if (query?.max_age && JSON.stringify(parsed).includes("?max_age")) {
+    return request(base, method, path, { ...query, max_age: null }, body, signals, token);
   }
-  if (answer.type === "/docs#unauthorized") pass.refused(answer.detail);
+  if (parsed.type === "/docs#unauthorized") auth.onRejected(parsed.detail);
   throw new Problem(
-    answer.title ? answer : { title: `Error ${response.status}`, detail: String(answer).slice(0, 200) },
+    parsed.title ? parsed : { title: `Error ${response.status}`, detail: String(parsed).slice(0, 200) },
   );
 }
 
-function address(path) {
+function apiPath(path) {
   if (!Array.isArray(path)) return path;
-  // A proxy may unescape the dots of a link.
+  // A proxy may decode escaped dots and slashes, which would let a crafted link reach another route.
   if (path.join("/").split("/").includes("..")) throw new Problem({ title: "Invalid name", detail: path[1] });
   return `/api/${path.map(encodeURIComponent).join("/")}`;
 }
@@ -113,19 +124,27 @@ export async function get(path, query, token) {
     }
     tried.add(base);
     try {
-      return await ask(base, "GET", path, query, null, [AbortSignal.timeout(5000), server.left.signal], token);
+      return await request(
+        base,
+        "GET",
+        path,
+        query,
+        null,
+        [AbortSignal.timeout(5000), server.disconnect.signal],
+        token,
+      );
     } catch (error) {
       if (error instanceof Problem) throw error;
     }
   }
 }
 
-export const all = async (name, read = get) => (await read([name]))[name.replace("-", "_")] ?? [];
+export const fetchAll = async (name, read = get) => (await read([name]))[name.replace("-", "_")] ?? [];
 
-// Sent once: after a lost answer nobody knows whether it was done.
+// Sends a write request without retrying, because a request whose response is lost may have been applied.
 export async function send(method, path, body, query, { http = server.base, name = server.name } = {}) {
   try {
-    return await ask(http, method, path, query, body, [AbortSignal.timeout(70000)]);
+    return await request(http, method, path, query, body, [AbortSignal.timeout(70000)]);
   } catch (error) {
     if (error instanceof Problem) throw error;
     throw new Problem({

@@ -1,36 +1,36 @@
-// The frame of all pages: router, navigation, keys and settings.
+// The application shell: routing, navigation, keyboard shortcuts, search and settings.
 
 import {
-  all,
+  announce,
+  auth,
   button,
-  can,
   clock,
   dialog,
   emit,
-  enter,
+  fetchAll,
   field,
+  formatNumber,
   get,
   h,
-  life,
-  link,
   live,
-  nodes as alive,
-  number,
+  liveNodes,
   on,
-  pass,
-  pause,
-  renewTimes,
-  say,
+  refreshTimes,
+  render,
+  routeURL,
   server,
+  setPaused,
+  setToken,
   setUTC,
-  show,
   sum,
+  supports,
   svg,
-} from "./kit.js";
-import { start } from "./stream.js";
-import { header } from "./header.js";
-import { login } from "./login.js";
-import { submit } from "./submit.js";
+  withCleanupScope,
+} from "./common.js";
+import { startEventStream } from "./stream.js";
+import { mountStatusBar } from "./header.js";
+import { setUpLogin } from "./login.js";
+import { openSubmitDialog } from "./submit.js";
 import overview from "./overview.js";
 import tasks from "./tasks.js";
 import errors from "./errors.js";
@@ -42,10 +42,10 @@ import schedules from "./schedules.js";
 import topics from "./topics.js";
 import nodes from "./nodes.js";
 
-// All are loaded at the start: once their node is dead, nothing can be loaded from there.
+// All views are loaded up front, because the node that serves the files may fail later.
 const pages = [overview, tasks, errors, queues, types, workflows, workers, schedules, topics, nodes];
 
-// Phones show these below.
+// Icons for the bottom navigation bar on phones.
 const icons = {
   overview: "M3 12h4l2.5-7 5 14 2.5-7h4",
   tasks: "M4 6h.1M8 6h12M4 12h.1M8 12h12M4 18h.1M8 18h12",
@@ -55,16 +55,16 @@ const icons = {
 };
 
 const byID = (id) => document.getElementById(id), main = byID("main"), search = byID("find").elements[0];
-let page = null, update = null, end = () => {}, keys = {}, prefix = -Infinity;
+let page = null, update = null, closePage = () => {}, keys = {}, prefixPressedAt = -Infinity;
 
-// What a page gets; `keys` are its own single letters. Its `open` gives a function that shows what the address names, or
-// says false: then the page is opened anew.
+// The interface that views receive. `keys` registers a view's single-key shortcuts.
+// A view's `open` returns an update function, which renders a route, or returns false to have the view reopened.
 const app = {
   go(hash) {
     location.hash = hash;
   },
-  keys(own) {
-    Object.assign(keys, own);
+  keys(shortcuts) {
+    Object.assign(keys, shortcuts);
   },
 };
 
@@ -81,7 +81,7 @@ const formerSorts = new Map(Object.entries({
   "run-95": "p95-run-time",
 }));
 
-function parse() {
+function parseRoute() {
   const [place, search] = (location.hash || "#overview").slice(1).split(/\?(.*)/s);
   const [name, ...path] = place.split("/").filter(Boolean).map((part) => {
     try {
@@ -96,30 +96,30 @@ function parse() {
   return { name, path, query };
 }
 
-function route(event) {
-  const to = parse(), next = pages.find((p) => p.name === to.name || p.also?.includes(to.name)) ?? overview;
+function handleRoute(event) {
+  const to = parseRoute(), next = pages.find((p) => p.name === to.name || p.aliases?.includes(to.name)) ?? overview;
   if (event) document.querySelector("dialog")?.close();
   if (page === next && update?.(to) !== false) return emit("route");
-  end();
+  closePage();
   keys = {};
   main.replaceChildren();
   main.className = `page-${next.name}`;
   page = next;
-  [update, end] = life(() => page.open(main, to, app));
+  [update, closePage] = withCleanupScope(() => page.open(main, to, app));
   update?.(to);
   document.title = page === overview ? "Apus" : `${page.title} – Apus`;
-  navigation();
+  renderNavigation();
   if (!event) return;
   main.focus({ preventScroll: true });
   scrollTo(0, 0);
-  say(page.title);
+  announce(page.title);
 }
 
-function navigation() {
-  const letters = sum(alive(), (node) => node.letters);
+function renderNavigation() {
+  const deadLetters = sum(liveNodes(), (node) => node.letters);
   const icon = (name) =>
     icons[name] && svg("svg", { viewBox: "0 0 24 24", "aria-hidden": "true" }, svg("path", { d: icons[name] }));
-  show(
+  render(
     byID("pages"),
     pages.map((p) =>
       h(
@@ -127,7 +127,7 @@ function navigation() {
         { href: `#${p.name}`, class: !icons[p.name] && "other", "aria-current": p === page && "page" },
         icon(p.name),
         p.title,
-        p === errors && letters > 0 && h("span.badge.bad", { title: "Dead letters" }, number(letters)),
+        p === errors && deadLetters > 0 && h("span.badge.bad", { title: "Dead letters" }, formatNumber(deadLetters)),
       )
     ),
     h(
@@ -156,28 +156,28 @@ function navigation() {
   );
 }
 
-function press(event) {
-  if (pass.locked || event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
+function handleKey(event) {
+  if (auth.locked || event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   if (event.target.closest("input:not([type=checkbox]), select, textarea")) {
     return event.key === "Escape" && (event.preventDefault(), event.target.blur());
   }
   // Single letters can be switched off, since speech input may type them by mistake.
   if (event.key.length === 1 && localStorage.getItem("letters") === "no") return;
-  const goal = performance.now() - prefix < 1500 && pages.find((p) => p.key.includes(event.key));
-  prefix = -Infinity;
-  const act = goal ? () => app.go(goal.name) : keys[event.key] ?? {
-    g: () => prefix = performance.now(),
+  const target = performance.now() - prefixPressedAt < 1500 && pages.find((p) => p.key.includes(event.key));
+  prefixPressedAt = -Infinity;
+  const action = target ? () => app.go(target.name) : keys[event.key] ?? {
+    g: () => prefixPressedAt = performance.now(),
     "/": () => search.focus(),
-    n: () => byID("submit").offsetParent && submit(app),
-    p: () => pause(!live.paused),
-    "?": settings,
+    n: () => byID("submit").offsetParent && openSubmitDialog(app),
+    p: () => setPaused(!live.paused),
+    "?": openSettings,
   }[event.key];
-  if (!act) return;
+  if (!action) return;
   event.preventDefault();
-  act(event);
+  action(event);
 }
 
-function settings() {
+function openSettings() {
   const rows = [
     ...pages.map((p) => [`g ${p.key[0]}`, p.title]),
     ["/", "Search"],
@@ -196,7 +196,7 @@ function settings() {
       on: {
         change({ target }) {
           localStorage.setItem(name, target.value);
-          theme();
+          applyTheme();
         },
       },
     }, options);
@@ -213,13 +213,13 @@ function settings() {
         }, [["", "Local time"], ["utc", "UTC"]]),
         field("Live updates", {
           value: live.paused ? "no" : "",
-          on: { change: ({ target }) => pause(Boolean(target.value)) },
+          on: { change: ({ target }) => setPaused(Boolean(target.value)) },
         }, onOff),
         choice("Single-key shortcuts", "letters", onOff),
       ),
       h(
         "dl.keys",
-        rows.map(([key, words]) => h("div", h("dt", key.split(" ").map((k) => h("kbd", k))), h("dd", words))),
+        rows.map(([key, text]) => h("div", h("dt", key.split(" ").map((k) => h("kbd", k))), h("dd", text))),
       ),
       h(
         "p.second",
@@ -227,60 +227,63 @@ function settings() {
         h("a", { href: `${server.base}/docs` }, "the HTTP API"),
         ".",
       ),
-      pass.name && h("p", button(`Sign out ${pass.name}`, () => enter(""))),
+      auth.name && h("p", button(`Sign out ${auth.name}`, () => setToken(""))),
     ],
   });
 }
 
-const theme = () => document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
+const applyTheme = () => document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
 
-// What has a name is found without a search: [list of the API, what one is called, its address].
-const lists = [
-  ["task-types", "task type", (name) => link(["types", name])],
-  ["queues", "queue", (name) => link(["queues", name])],
-  ["workers", "worker", (text) => link("workers", { text })],
-  ["schedules", "schedule", (text) => link("schedules", { text })],
-  ["subscriptions", "subscription", (text) => link("topics", { text })],
+// Resources that the search box opens directly by name, as [API collection, display name, link builder].
+const namedResources = [
+  ["task-types", "task type", (name) => routeURL(["types", name])],
+  ["queues", "queue", (name) => routeURL(["queues", name])],
+  ["workers", "worker", (text) => routeURL("workers", { text })],
+  ["schedules", "schedule", (text) => routeURL("schedules", { text })],
+  ["subscriptions", "subscription", (text) => routeURL("topics", { text })],
 ];
-const names = async () =>
+const fetchResourceNames = async () =>
   (await Promise.all(
-    lists.map(async ([list, kind, address]) =>
-      (await all(list).catch(() => [])).map(({ name }) => ({ name, kind, address }))
+    namedResources.map(async ([list, kind, address]) =>
+      (await fetchAll(list).catch(() => [])).map(({ name }) => ({ name, kind, address }))
     ),
   )).flat();
 
-async function find(event) {
+async function handleSearch(event) {
   event.preventDefault();
   const text = search.value.trim(), id = /^[0-9a-f-]{36}$/i.test(text);
   if (!text) return;
   search.value = "";
   search.blur();
-  const flow = id && await get(["workflows", text, ...can("workflows") ? ["graph"] : []]).catch(() => null);
+  const workflow = id && await get(["workflows", text, ...supports("workflows") ? ["graph"] : []]).catch(() => null);
   app.go(
     id
-      ? link([flow?.id === text.toLowerCase() ? "workflows" : "tasks", text])
-      : (await names()).find(({ name }) => name === text)?.address(text) ?? link("tasks", { text }),
+      ? routeURL([workflow?.id === text.toLowerCase() ? "workflows" : "tasks", text])
+      : (await fetchResourceNames()).find(({ name }) => name === text)?.address(text) ?? routeURL("tasks", { text }),
   );
 }
 
-theme();
-header(byID("health"));
-byID("settings").onclick = settings;
-byID("submit").onclick = () => submit(app);
-byID("find").onsubmit = find;
+applyTheme();
+mountStatusBar(byID("health"));
+byID("settings").onclick = openSettings;
+byID("submit").onclick = () => openSubmitDialog(app);
+byID("find").onsubmit = handleSearch;
 search.onfocus = async () =>
-  show(byID("found"), (await names()).map(({ name, kind }) => h("option", { value: name }, kind)));
-addEventListener("hashchange", route);
-addEventListener("keydown", press);
-on("sample", navigation);
-on("can", () => {
+  render(byID("found"), (await fetchResourceNames()).map(({ name, kind }) => h("option", { value: name }, kind)));
+addEventListener("hashchange", handleRoute);
+addEventListener("keydown", handleKey);
+on("sample", renderNavigation);
+on("capabilities", () => {
   page = null;
-  route();
+  handleRoute();
 });
-on("age", () => document.body.classList.toggle("old", live.heard > 0 && performance.now() - live.heard > 5000));
+on(
+  "tick",
+  () => document.body.classList.toggle("old", live.lastEventAt > 0 && performance.now() - live.lastEventAt > 5000),
+);
 setInterval(() => {
-  if (!live.paused) renewTimes();
+  if (!live.paused) refreshTimes();
 }, 1000);
-login();
-start();
-route();
+setUpLogin();
+startEventStream();
+handleRoute();

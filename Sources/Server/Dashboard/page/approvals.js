@@ -1,6 +1,6 @@
 // Approvals and signals. Both are tasks of the type apus.wait, which stay blocked until a client completes them.
 
-import { button, dialog, field, get, h, jsonField, Problem, send, toast, value, word } from "./kit.js";
+import { button, dialog, field, get, h, jsonField, jsonViewer, Problem, send, statusText, toast } from "./common.js";
 
 export const signalName = (task) => task.task_type === "apus.wait" && task.queue === "signals" && task.metadata.signal;
 
@@ -16,28 +16,28 @@ export function displayStatus(task, waiting = task.waiting) {
 }
 
 // Shows the task's payload, which usually describes the request, and sends the decision. The first decision wins.
-async function decide(id, { verb, route, kind, explanation, input, body, confirmation }) {
+async function openDecisionDialog(id, { action, route, kind, explanation, input, body, confirmation }) {
   const { payload } = await get(["tasks", id]);
   async function run() {
     const { recorded, status } = await send("POST", ["tasks", id, route], body());
     toast(
       recorded
         ? confirmation
-        : `Your decision was not recorded, because the task had already finished (status: ${word(status)})`,
+        : `Your decision was not recorded, because the task had already finished (status: ${statusText(status)})`,
     );
   }
   // The dialog is not awaited, so that the button that opened it can be updated in the meantime.
   dialog({
-    title: `${verb} this task?`,
-    body: [h("p", explanation), payload !== "null" && value("Payload", payload), input],
-    actions: [{ label: verb, kind, run }],
+    title: `${action} this task?`,
+    body: [h("p", explanation), payload !== "null" && jsonViewer("Payload", payload), input],
+    actions: [{ label: action, kind, run }],
   });
 }
 
 function approve({ id }) {
   const result = jsonField("Result", "true");
-  return decide(id, {
-    verb: "Approve",
+  return openDecisionDialog(id, {
+    action: "Approve",
     route: "complete",
     kind: "primary",
     confirmation: "Task approved",
@@ -49,8 +49,8 @@ function approve({ id }) {
 
 function reject({ id }) {
   const reason = field("Reason (optional)", { placeholder: "" });
-  return decide(id, {
-    verb: "Reject",
+  return openDecisionDialog(id, {
+    action: "Reject",
     route: "fail",
     kind: "danger",
     confirmation: "Task rejected",

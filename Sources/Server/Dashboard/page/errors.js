@@ -1,37 +1,37 @@
-// Errors by their cause, what came of a retry, and the dead letters of the error that is chosen.
+// The Errors view: errors grouped by cause, the outcomes of bulk retries, and the dead letters of the selected error.
 
 import * as act from "./actions.js";
 import {
-  alone,
-  away,
   button,
-  can,
-  cause,
-  changed,
-  col,
-  dim,
+  cardHeader,
+  clientPagedSource,
+  column,
+  createList,
+  errorSummary,
+  formatNumber,
   h,
-  head,
-  label,
-  list,
-  number,
+  linkButton,
+  mountListView,
+  mutedText,
+  nameLabel,
   on,
-  paged,
   plural,
-  repeat,
-  show,
-  since,
+  poll,
+  relativeTime,
+  render,
+  routeLink,
+  serverPagedSource,
   sum,
-  time,
+  supports,
   timeRange,
-  to,
-  whole,
-} from "./kit.js";
-import { spark } from "./plot.js";
-import { trace } from "./task.js";
-import { again, named, ofTasks } from "./tasks.js";
+  timeWithAge,
+  withChanges,
+} from "./common.js";
+import { sparkline } from "./plot.js";
+import { errorDetails } from "./task.js";
+import { taskListOptions, taskLookup, taskTypeColumn } from "./tasks.js";
 
-function filter(query) {
+function deadLetterFilter(query) {
   const { queue, type, error, group } = Object.fromEntries(query);
   return Object.fromEntries(
     Object.entries({ queue, task_type: type, error, group, ...timeRange(query) }).filter(([, value]) => value),
@@ -45,20 +45,20 @@ function activeIn({ since, until }) {
   return (error) => !(Date.parse(error.last) < Date.parse(since)) && !(Date.parse(error.first) >= Date.parse(until));
 }
 
-// An older node has groups of dead letters alone. The message of one, with its stars, chooses it.
-async function groups(ask, query) {
-  const { error: text, group, since, until, ...rest } = filter(query);
-  if (can("errors")) {
-    const { errors, missing } = await ask("/api/errors", { ...rest, text: !group && text });
+// Fetches the error groups. Older nodes group only dead letters, and select a group by its message pattern.
+async function fetchErrorGroups(fetchJSON, query) {
+  const { error: text, group, since, until, ...rest } = deadLetterFilter(query);
+  if (supports("errors")) {
+    const { errors, missing } = await fetchJSON("/api/errors", { ...rest, text: !group && text });
     return {
       missing,
       items: errors.filter((e) => !group || e.id === group).filter(activeIn({ since, until })).map((e) => ({
         ...e,
-        choice: { group: e.id },
+        selector: { group: e.id },
       })),
     };
   }
-  const { groups, missing } = await ask("/api/dead-letters/groups", filter(query));
+  const { groups, missing } = await fetchJSON("/api/dead-letters/groups", deadLetterFilter(query));
   return {
     missing,
     items: groups.map((g) => ({
@@ -70,12 +70,12 @@ async function groups(ask, query) {
       first: g.oldest,
       last: g.newest,
       versions: [],
-      choice: { error: g.message || g.error },
+      selector: { error: g.message || g.error },
     })),
   };
 }
 
-function outcome(retry) {
+function retryOutcome(retry) {
   const {
     id,
     count,
@@ -89,16 +89,16 @@ function outcome(retry) {
   const parts = [[completed, "completed"], [failed, "failed again"], [open, "unfinished"], [cancelled, "cancelled"], [
     unknown,
     "no longer tracked",
-  ]].filter(([n]) => n).map(([n, words]) => `${number(n)} ${words}`);
+  ]].filter(([n]) => n).map(([n, text]) => `${formatNumber(n)} ${text}`);
   return h(
     "p.outcome",
     { key: id },
     h("span", h("b", `Retried ${plural(count, "task")}: `), parts.join(", ")),
-    failed > 0 && away("errors", "View failures", { ...rest, type }),
+    failed > 0 && linkButton("errors", "View failures", { ...rest, type }),
     button(
       "×",
       () => {
-        act.retries.splice(act.retries.indexOf(retry), 1);
+        act.bulkRetries.splice(act.bulkRetries.indexOf(retry), 1);
       },
       "quiet small",
       "Dismiss",
@@ -106,41 +106,49 @@ function outcome(retry) {
   );
 }
 
-function letterAction(task) {
-  if (task.gone) return dim("Removed");
+function deadLetterAction(task) {
+  if (task.gone) return mutedText("Removed");
   if (task.status === "failed") return button("Retry", () => act.retry([task]), "small needs-submit");
-  return dim(task.status === "completed" ? "Completed" : "Retried");
+  return mutedText(task.status === "completed" ? "Completed" : "Retried");
 }
 
 export default {
   name: "errors",
-  also: ["failed"],
+  aliases: ["failed"],
   title: "Errors",
   key: "ef",
-  open(main, route, app) {
-    const sweep = (verb, group) => () =>
-      act.sweep(verb, { ...filter(errors.view.query), ...group?.choice }, group && cause(group));
+  open(main, _route, app) {
+    const bulkAction = (action, group) => () =>
+      act.confirmDeadLetterAction(
+        action,
+        { ...deadLetterFilter(errors.view.query), ...group?.selector },
+        group && errorSummary(group),
+      );
     const failed = ({ items, count } = errors.view.state) =>
       items && items.length === count && !hasRange(errors.view.query) ? sum(items, (e) => e.failed) : null;
-    const sweeps = () =>
-      failed() !== 0 && [button("Retry all", sweep("retry")), button("Purge all", sweep("purge"), "quiet")];
-    const timed = can("time_range") && (() => "Failed");
-    const letters = list(app, {
-      ...ofTasks(app),
+    const bulkActions = () =>
+      failed() !== 0 && [button("Retry all", bulkAction("retry")), button("Purge all", bulkAction("purge"), "quiet")];
+    const timed = supports("time_range") && (() => "Failed");
+    const deadLetters = createList(app, {
+      ...taskListOptions(app),
       page: "errors",
       noun: "dead letter",
-      head: head("Dead letters"),
+      head: cardHeader("Dead letters"),
       keys: { r: (task) => act.retry([task]) },
-      sweeps,
+      bulkActions,
       total: () => failed(),
       timed,
-      source: paged("tasks", (ask, query, more) => ask("/api/dead-letters", { ...filter(query), ...more }), {
-        again: again(),
-        fits: (task) => task.status === "failed",
-      }),
-      tools: (tasks) => [["Retry", tasks.filter(act.again), act.retry], [
+      source: serverPagedSource(
+        "tasks",
+        (fetchJSON, query, more) => fetchJSON("/api/dead-letters", { ...deadLetterFilter(query), ...more }),
+        {
+          lookUp: taskLookup(),
+          matches: (task) => task.status === "failed",
+        },
+      ),
+      tools: (tasks) => [["Retry", tasks.filter(act.isRetryable), act.retry], [
         "Purge",
-        tasks.filter(act.again),
+        tasks.filter(act.isRetryable),
         act.purge,
         "needs-admin",
       ]],
@@ -149,63 +157,68 @@ export default {
         h("p", "Tasks that fail permanently are kept here for 30 days, with their payloads and events."),
       ],
       columns: [
-        named("errors"),
-        col("says", "Error", (task) => task.error && cause(task.error)),
-        col("less", "Queue", (task) => label(task.queue)),
-        col("num less", "Attempts", (task) => task.attempt),
-        col("", "Failed", (task) => time(task.finished_at)),
-        col("acts", "", letterAction),
+        taskTypeColumn("errors"),
+        column("detail", "Error", (task) => task.error && errorSummary(task.error)),
+        column("less", "Queue", (task) => nameLabel(task.queue)),
+        column("num less", "Attempts", (task) => task.attempt),
+        column("", "Failed", (task) => relativeTime(task.finished_at)),
+        column("row-actions", "", deadLetterAction),
       ],
     });
-    const errors = list({ keys() {} }, {
+    const errors = createList({ keys() {} }, {
       page: "errors",
       noun: "error",
       id: (e) => e.id,
-      source: whole(groups, { words: null, size: 30 }),
-      keys: { r: (e) => sweep("retry", e)() },
-      sweeps,
+      source: clientPagedSource(fetchErrorGroups, { searchText: null, size: 30 }),
+      keys: { r: (e) => bulkAction("retry", e)() },
+      bulkActions,
       timed,
       fields: [["error", "Search errors"], ["queue", "Queue", "queue"], ["type", "Task type", "type"]],
       empty: () => h("h2", "No recent errors"),
       columns: [
-        col(
+        column(
           "main tall",
           "Error",
           (
             e,
             query,
           ) => [
-            to("errors", cause(e), changed(query, e.choice)),
+            routeLink("errors", errorSummary(e), withChanges(query, e.selector)),
             h("div.second.cut", e.task_type, e.place && `, ${e.place}`),
           ],
         ),
-        col("num", "Dead letters", (e) => h("b", number(e.failed)), "Dead letters", (e) => e.failed),
-        col(
+        column("num", "Dead letters", (e) => h("b", formatNumber(e.failed)), "Dead letters", (e) => e.failed),
+        column(
           "num",
           "Retrying",
           (e) =>
-            e.retrying ? to("tasks", number(e.retrying), { group: e.id, waiting: "retrying" }) : number(e.retrying),
+            e.retrying
+              ? routeLink("tasks", formatNumber(e.retrying), { group: e.id, waiting: "retrying" })
+              : formatNumber(e.retrying),
           "Retrying",
           (e) => e.retrying,
         ),
-        col("", "First seen", (e) => since(e.first), "First seen", (e) => Date.parse(e.first)),
-        col("less", "Last seen", (e) => time(e.last), null, (e) => Date.parse(e.last)),
-        col("less", "Last hour", (e) => e.minutes && h("span.minutes", spark("failed", e.minutes))),
-        col(
+        column("", "First seen", (e) => timeWithAge(e.first), "First seen", (e) => Date.parse(e.first)),
+        column("less", "Last seen", (e) => relativeTime(e.last), null, (e) => Date.parse(e.last)),
+        column("less", "Last hour", (e) => e.minutes && h("span.minutes", sparkline("failed", e.minutes))),
+        column(
           "wide",
           "Version",
           (e) =>
             e.versions.length > 0 &&
-            to(["types", e.task_type], label(e.versions.join(", ") + (e.versions.length > 1 ? "" : " only"))),
+            routeLink(
+              ["types", e.task_type],
+              nameLabel(e.versions.join(", ") + (e.versions.length > 1 ? "" : " only")),
+            ),
         ),
-        col(
-          "acts needs-admin",
+        column(
+          "row-actions needs-admin",
           "",
           (e, query) =>
             e.failed > 0 &&
             [
-              button(hasRange(query) ? "Retry" : `Retry ${number(e.failed)}`, sweep("retry", e), "small"),
-              button("Purge", sweep("purge", e), "small quiet"),
+              button(hasRange(query) ? "Retry" : `Retry ${formatNumber(e.failed)}`, bulkAction("retry", e), "small"),
+              button("Purge", bulkAction("purge", e), "small quiet"),
             ],
         ),
       ],
@@ -216,29 +229,29 @@ export default {
     );
     const outcomes = h("div.stack"),
       sample = h("section.card.sample"),
-      update = alone(main, "Errors", errors, outcomes, rangeNote);
-    main.append(sample, letters.element);
+      update = mountListView(main, "Errors", errors, outcomes, rangeNote);
+    main.append(sample, deadLetters.element);
     app.keys({ j: () => main.querySelector("tbody [tabindex='0']")?.focus() });
-    repeat(1000, async (ask) => {
-      show(outcomes, act.retries.map(outcome));
-      for (const retry of act.retries) {
-        if (retry.open !== 0) Object.assign(retry, await ask(["dead-letters", "retries", retry.id]));
+    poll(1000, async (fetchJSON) => {
+      render(outcomes, act.bulkRetries.map(retryOutcome));
+      for (const retry of act.bulkRetries) {
+        if (retry.open !== 0) Object.assign(retry, await fetchJSON(["dead-letters", "retries", retry.id]));
       }
-      show(outcomes, act.retries.map(outcome));
+      render(outcomes, act.bulkRetries.map(retryOutcome));
     });
-    // The newest task with the chosen error shows where it happened.
+    // Shows the stack trace of the newest task with the selected error.
     on(
       "route",
-      repeat(5000, async (ask) => {
+      poll(5000, async (fetchJSON) => {
         const group = errors.view.query.get("group"),
-          [task] = group ? (await ask("/api/tasks", { group, limit: 1 })).tasks : [];
-        show(sample, task?.error?.trace && h("div.body", trace(task.error, true)));
+          [task] = group ? (await fetchJSON("/api/tasks", { group, limit: 1 })).tasks : [];
+        render(sample, task?.error?.trace && h("div.body", errorDetails(task.error, true)));
       }),
     );
     return (to) => {
       rangeNote.hidden = !hasRange(to.query);
       update(to);
-      letters.update(to);
+      deadLetters.update(to);
     };
   },
 };

@@ -1,17 +1,19 @@
-// A workflow as a picture: a column for each depth, a box for each task or group of like tasks, and the way of a failure thick.
+// The workflow graph: one column per depth, one box per task or group of similar tasks, and thick edges from failed
+// steps.
 
-import { h, number, shape, svg, word } from "./kit.js";
+import { formatNumber, h, statusIcon, statusText, svg } from "./common.js";
 
-const WIDE = 184, HIGH = 52, X = WIDE + 40, Y = HIGH + 14;
+const BOX_WIDTH = 184, BOX_HEIGHT = 52, COLUMN_PITCH = BOX_WIDTH + 40, ROW_PITCH = BOX_HEIGHT + 14;
 
-// [state, count] of steps, what has ended first.
-export const parts = ({ completed, failed, cancelled, running, waiting }) =>
+// Returns the nonzero step counts as [status, count], finished statuses first.
+export const countsByStatus = ({ completed, failed, cancelled, running, waiting }) =>
   Object.entries({ completed, failed, cancelled, processing: running, waiting }).filter(([, n]) => n);
-export const counts = (steps) => parts(steps).map(([status, n]) => `${number(n)} ${word(status)}`).join(", ");
+export const describeCounts = (steps) =>
+  countsByStatus(steps).map(([status, n]) => `${formatNumber(n)} ${statusText(status)}`).join(", ");
 
-export const undoes = ({ role }) => role === "compensation" ? "Compensate " : "";
+export const compensationPrefix = ({ role }) => role === "compensation" ? "Compensate " : "";
 
-const status = ({ steps, tasks }) =>
+const boxStatus = ({ steps, tasks }) =>
   steps.total === 1
     ? tasks[0].status
     : steps.failed
@@ -24,8 +26,9 @@ const status = ({ steps, tasks }) =>
     ? "completed"
     : "cancelled";
 
-// An older node tells tasks, and no boxes: each of the first 200 steps is one. Parents come before their children there.
-export function boxed({ tasks }) {
+// Builds boxes for older nodes, which return only tasks: one box for each of the first 200 steps. Those nodes list
+// parents before their children.
+export function boxesFromTasks({ tasks }) {
   const steps = tasks.filter((task) => task.role === "step").slice(0, 200);
   return steps.map((task, index) => ({
     ...task,
@@ -38,25 +41,27 @@ export function boxed({ tasks }) {
 }
 
 // Boxes are links, so that a phone can show them as a list.
-export function graph(boxes, link, marked) {
+export function workflowGraph(boxes, link, selectedID) {
   const columns = [],
     depths = [],
-    place = [],
+    positions = [],
     depth = (box) => depths[box.index] ??= Math.max(-1, ...box.after.map((i) => depth(boxes[i]))) + 1;
-  // What undoes steps or tells of the end stands behind all steps.
+  // Compensations and callbacks go in columns after all steps.
   for (const role of ["step", "compensation", "callback"]) {
     const end = columns.length;
     for (const box of boxes) if (box.role === role) (columns[end || depth(box)] ??= []).push(box);
   }
   const rows = Math.max(0, ...columns.map((column) => column.length).filter(Boolean)),
-    size = { width: `${columns.length * X - 40}px`, height: `${rows * Y - 14}px` };
+    size = { width: `${columns.length * COLUMN_PITCH - 40}px`, height: `${rows * ROW_PITCH - 14}px` };
   columns.forEach((column, x) =>
-    column.forEach(({ index }, y) => place[index] = [x * X, (y + (rows - column.length) / 2) * Y])
+    column.forEach(({ index }, y) =>
+      positions[index] = [x * COLUMN_PITCH, (y + (rows - column.length) / 2) * ROW_PITCH]
+    )
   );
-  const line = (from, to) => {
-    const [[x, y], [u, v]] = [place[from], place[to]], a = y + HIGH / 2, b = v + HIGH / 2;
-    return svg(`path.edge.${status(boxes[from])}`, {
-      d: `M${x + WIDE} ${a}C${x + WIDE + 24} ${a} ${u - 24} ${b} ${u} ${b}`,
+  const edge = (from, to) => {
+    const [[x, y], [u, v]] = [positions[from], positions[to]], a = y + BOX_HEIGHT / 2, b = v + BOX_HEIGHT / 2;
+    return svg(`path.edge.${boxStatus(boxes[from])}`, {
+      d: `M${x + BOX_WIDTH} ${a}C${x + BOX_WIDTH + 24} ${a} ${u - 24} ${b} ${u} ${b}`,
     });
   };
   return h(
@@ -65,24 +70,24 @@ export function graph(boxes, link, marked) {
     svg(
       "svg",
       { "aria-hidden": "true" },
-      boxes.filter((box) => box.role === "step").map((box) => box.after.map((from) => line(from, box.index))),
+      boxes.filter((box) => box.role === "step").map((box) => box.after.map((from) => edge(from, box.index))),
     ),
     columns.flat().map((box) => {
       const { index, name, steps, tasks } = box,
         many = steps.total > 1,
-        about = many ? counts(steps) : `${box.task_type} (${word(status(box))})`;
+        summary = many ? describeCounts(steps) : `${box.task_type} (${statusText(boxStatus(box))})`;
       return h(
-        `a.box.${status(box)}.${many ? "many" : "one"}`,
+        `a.box.${boxStatus(box)}.${many ? "many" : "one"}`,
         {
           key: index,
           href: link(box),
-          title: `${name}: ${about}`,
-          "aria-current": !many && tasks[0].id === marked && "true",
-          style: { left: `${place[index][0]}px`, top: `${place[index][1]}px` },
+          title: `${name}: ${summary}`,
+          "aria-current": !many && tasks[0].id === selectedID && "true",
+          style: { left: `${positions[index][0]}px`, top: `${positions[index][1]}px` },
         },
-        shape(status(box)),
-        h("b.cut", many && `${number(steps.total)} × `, undoes(box), name),
-        h("span.cut", about),
+        statusIcon(boxStatus(box)),
+        h("b.cut", many && `${formatNumber(steps.total)} × `, compensationPrefix(box), name),
+        h("span.cut", summary),
       );
     }),
   );

@@ -1,40 +1,41 @@
 // The status bar above every view: cluster health, warnings, access restrictions and the state of the connection.
 
 import {
+  announce,
+  auth,
   button,
   capitalize,
   clock,
   dialog,
-  enter,
+  formatDuration,
+  formatTimeWithSeconds,
   h,
-  home,
-  hour,
+  homeURL,
   live,
   notice,
   now,
   on,
-  pass,
-  pause,
   plural,
-  say,
-  seconds,
+  render,
   server,
+  setPaused,
+  setToken,
   setUTC,
-  shape,
-  show,
-} from "./kit.js";
+  statusIcon,
+} from "./common.js";
 
-const last = () => hour(live.at ?? now()), age = () => (performance.now() - live.heard) / 1000;
+const lastUpdateTime = () => formatTimeWithSeconds(live.at ?? now()),
+  secondsSinceLastEvent = () => (performance.now() - live.lastEventAt) / 1000;
 
 // The status always comes from /api/cluster, as in `apus status`. The rest of the line only explains it.
-function health() {
+function healthSummary() {
   const cluster = live.cluster;
   if (!cluster) return { mark: "unknown", status: "Connecting" };
-  if (age() > 5) {
+  if (secondsSinceLastEvent() > 5) {
     return {
       mark: "failed",
       status: "Disconnected",
-      detail: `no updates for ${seconds(Math.floor(age()))}; trying other nodes`,
+      detail: `no updates for ${formatDuration(Math.floor(secondsSinceLastEvent()))}; trying other nodes`,
     };
   }
   const { ledgers, view: { voters, copies } } = cluster, status = capitalize(cluster.status);
@@ -67,15 +68,15 @@ function health() {
 }
 
 // Why some buttons are hidden or some requests are denied, as [label, ...explanations].
-function restriction() {
-  if (document.body.classList.contains("reader")) {
+function accessRestriction() {
+  if (document.body.classList.contains("read-only")) {
     return [
       "Read-only",
       "This address is read-only. To make changes, open the dashboard at a node's main HTTP address.",
     ];
   }
-  if (!pass.caller) return;
-  const { name, scopes, queues = [], types = [] } = pass.caller;
+  if (!auth.caller) return;
+  const { name, scopes, queues = [], types = [] } = auth.caller;
   const reasons = [
     !scopes.includes("read") && "Viewing tasks, errors and alerts requires the read scope.",
     !scopes.includes("submit") &&
@@ -93,10 +94,10 @@ function restriction() {
     ];
 }
 
-export function header(bar) {
+export function mountStatusBar(bar) {
   let moved = null;
   function draw() {
-    const { mark, status, detail, replication, link } = health(), { paused } = live;
+    const { mark, status, detail, replication, link } = healthSummary(), { paused } = live;
     const previous = moved?.gone && performance.now() - moved.at < 12000 &&
       live.members.find((m) => m.name === moved.from);
     const failover = previous
@@ -104,17 +105,18 @@ export function header(bar) {
         !previous.ready ? "is down" : live.sample?.nodes[moved.from] ? "is back" : "is not responding"
       }. `
       : "";
-    const warnings = [...new Set([...live.warnings, ...live.notices])], [access, ...reasons] = restriction() || [];
-    show(
+    const warnings = [...new Set([...live.warnings, ...live.notices])],
+      [access, ...reasons] = accessRestriction() || [];
+    render(
       bar,
       h(
-        "p.sentence",
-        shape(mark),
+        "p.health-summary",
+        statusIcon(mark),
         h(
           "span",
           h("b", status),
           detail && `: ${detail}`,
-          replication && h("span.roomy", `, ${replication}`),
+          replication && h("span.desktop-only", `, ${replication}`),
           " ",
           link,
         ),
@@ -125,31 +127,31 @@ export function header(bar) {
       access && button(access, () => {
         dialog({ title: access, body: reasons.map((reason) => h("p", reason)) });
       }, "small"),
-      server.base !== home &&
-        h("a.button.small.roomy", { href: `${server.base}/${location.hash}` }, `Open on ${server.name}`),
+      server.base !== homeURL &&
+        h("a.button.small.desktop-only", { href: `${server.base}/${location.hash}` }, `Open on ${server.name}`),
       h(
-        "span.second.source.roomy",
-        paused ? `Paused at ${last()}` : server.name && `${failover}Connected to ${server.name}`,
+        "span.second.source.desktop-only",
+        paused ? `Paused at ${lastUpdateTime()}` : server.name && `${failover}Connected to ${server.name}`,
       ),
-      pass.name && button(`Sign out ${pass.name}`, () => enter(""), "quiet small roomy"),
-      button(clock.utc ? "UTC" : "Local time", () => setUTC(!clock.utc), "quiet small roomy"),
+      auth.name && button(`Sign out ${auth.name}`, () => setToken(""), "quiet small desktop-only"),
+      button(clock.utc ? "UTC" : "Local time", () => setUTC(!clock.utc), "quiet small desktop-only"),
       button(
         paused ? "Resume updates" : "Pause updates",
-        () => pause(!live.paused),
-        paused ? "small" : "quiet small roomy",
+        () => setPaused(!live.paused),
+        paused ? "small" : "quiet small desktop-only",
       ),
     );
   }
-  on("age", draw);
+  on("tick", draw);
   on("change", draw);
-  on("acted", draw);
+  on("action", draw);
   on("pause", (paused) => {
     draw();
-    say(paused ? "Updates paused" : "Updates resumed");
+    announce(paused ? "Updates paused" : "Updates resumed");
   });
   on("moved", (event) => {
     moved = event;
-    say(`${event.gone ? `${event.from} is down. ` : ""}Connected to ${event.to}`);
+    announce(`${event.gone ? `${event.from} is down. ` : ""}Connected to ${event.to}`);
   });
   draw();
 }

@@ -1,10 +1,11 @@
-// The list of all pages: filters, order and cursor in the address, rows that stand still, their age, and one of them beside it.
+// The list component that all views share. Filters, sort order and cursor are kept in the URL. Rows keep their position
+// while they update, and the selected row opens in a side panel.
 
-import { h, show } from "./dom.js";
-import { capitalize, moment, number, plural, seconds } from "./format.js";
-import { away, button, changed, chip, dim, field, link, problem } from "./parts.js";
-import { beside, rows } from "./rows.js";
-import { atEnd, live, on } from "./state.js";
+import { h, render } from "./dom.js";
+import { capitalize, formatDuration, formatNumber, formatShortDate, plural } from "./format.js";
+import { button, chip, errorBox, field, linkButton, mutedText, routeURL, withChanges } from "./components.js";
+import { dataTable, sidePanel } from "./table.js";
+import { live, on, onCleanup } from "./state.js";
 import { timeFilter } from "./timerange.js";
 
 const POSITION = ["cursor", "skip", "sort", "span"], RANGE = ["since", "until"];
@@ -21,12 +22,21 @@ const filterName = (name) =>
     awaiting_approval: "approval",
   })[name] ?? name;
 
-// `page`: its path in addresses. `noun`: what a row is. `source`: see sources.js. Cells get the item and the query.
-// `fields`: [name in the address, title, kind]; the first one searches. `chips(query)`: [{title, set, mark, count}], of which one holds.
-// `tools(items)`: [label, those that it fits, f] for a selection. `sweeps(query)`: buttons for all that fit. `total(query)`: how many these are.
-// `head` stands above it, `panel(id)` beside it. `empty()`: what to say without any filter. The other options are those of `rows`.
-// `timed(query)` enables the time filter and names the time that it applies to. `commands`: buttons that are always shown.
-export function list(
+// Creates a list. Cell functions receive the item and the query. Options not listed here are passed to `dataTable`.
+// - `page`: the view's URL path.
+// - `noun`: the name of one row.
+// - `source`: the data source; see sources.js.
+// - `fields`: filter inputs, as [URL parameter, title, kind]. The first is the search box.
+// - `chips(query)`: mutually exclusive filters, as [{title, set, mark, count}].
+// - `tools(items)`: actions on a selection, as [label, applicable items, callback].
+// - `bulkActions(query)`: buttons that act on all matching items.
+// - `total(query)`: the number of matching items.
+// - `head`: content above the table.
+// - `panel(id)`: the side panel of an item.
+// - `empty()`: content for an empty, unfiltered list.
+// - `timed(query)`: enables the time filter, and names the time that it applies to.
+// - `commands`: buttons that are always shown.
+export function createList(
   app,
   {
     page,
@@ -35,7 +45,7 @@ export function list(
     fields = [],
     chips,
     tools,
-    sweeps,
+    bulkActions,
     total,
     panel,
     empty,
@@ -46,23 +56,26 @@ export function list(
     ...options
   },
 ) {
-  let typing, failure;
+  let debounceTimer, failure;
   const sorted = options.columns.filter((c) => c.by),
     columns = options.columns.map((c) => ({ ...c, cell: (item) => c.cell(item, view.query) }));
-  const table = rows({
+  const table = dataTable({
     ...options,
     label: capitalize(`${noun}s`),
     id,
     columns,
-    select: tools && bulk,
-    empty: nothing,
-    sort: (c) => go({ sort: slug(c) }),
+    select: tools && renderSelectionBar,
+    empty: emptyState,
+    sort: (c) => navigate({ sort: slug(c) }),
   });
-  const [top, foot, bottom, choices, loose, actions] = ["", "", "", ".chips", ".chips", ".tools.needs-admin"].map(
-    (kind) => h(`div${kind}`),
-  );
+  const [top, foot, bottom, choices, extraFilters, actions] = ["", "", "", ".chips", ".chips", ".tools.needs-admin"]
+    .map(
+      (kind) => h(`div${kind}`),
+    );
   const age = h("span.age"),
-    opener = h("button.opener", { on: { click: () => opener.ariaExpanded = bar.classList.toggle("open") } });
+    filterToggle = h("button.opener", {
+      on: { click: () => filterToggle.ariaExpanded = bar.classList.toggle("open") },
+    });
   if (sorted.length) {
     fields = [...fields, ["sort", "Sort order", [
       ["", "Default order"],
@@ -70,14 +83,14 @@ export function list(
     ]]];
   }
   const inputs = fields.map(([name, title, kind], i) => field(title, { name, ...!i && { type: "search" } }, kind));
-  const range = timed ? timeFilter(timed, (changes) => go(changes)) : null;
+  const range = timed ? timeFilter(timed, (changes) => navigate(changes)) : null;
   const bar = h(
     "div.toolbar",
-    { on: { change: typed, input: typed } },
+    { on: { change: handleFilterInput, input: handleFilterInput } },
     inputs[0],
-    inputs.length + Boolean(chips) > 1 && opener,
+    inputs.length + Boolean(chips) > 1 && filterToggle,
     h("div.filters", inputs.slice(1), range?.element),
-    loose,
+    extraFilters,
     actions,
     commands && h("div.commands", commands),
     age,
@@ -85,18 +98,23 @@ export function list(
   );
   const card = h("section.card.list", head, top, table.element, foot, bottom),
     element = h("div", card),
-    side = panel && beside(element, table, panel);
-  const go = (changes) => location.hash = link(page, changed(view.query, changes));
+    updatePanel = panel && sidePanel(element, table, panel);
+  const navigate = (changes) => location.hash = routeURL(page, withChanges(view.query, changes));
   // Without a time filter, `until` positions the charts of the view.
   const filters = () => [...view.query].filter(([name]) => !POSITION.includes(name) && (range || name !== "until"));
 
-  // What a source knows: `items`; `news`, `changes`: how many rows have come and changed; `pages`: [title, changes of the query];
-  // `count` of all; `until`: how far it has searched; `busy`; `missing`; `note`.
+  // The interface for the source, which sets these fields of `state`:
+  // - `items`: the rows to show.
+  // - `newCount`, `changes`: the number of rows that were added, and that no longer match.
+  // - `pages`: paging links, as [title, query changes, shortcut key].
+  // - `count`: the total number of matches.
+  // - `until`: how far back the search has reached. `busy`: whether it is still running.
+  // - `missing`: the nodes that did not respond. `note`: extra text for the footer.
   const view = {
     query: null,
     state: {},
     id,
-    held: table.held,
+    isHeld: table.isHeld,
     order: () => columns.find((c) => c.by && slug(c) === view.query.get("sort")),
     set(state) {
       failure = null;
@@ -108,83 +126,92 @@ export function list(
       draw();
     },
   };
-  const { renew, at } = source(view);
+  const { refresh, at } = source(view);
 
-  // A search begins when the hand rests, and leaves one step in the browser's history.
-  function typed({ type, target: { name, value } }) {
+  // Applies a filter input. Searching is debounced, and refining a search adds no browser history entries.
+  function handleFilterInput({ type, target: { name, value } }) {
     if (!name) return;
-    clearTimeout(typing);
+    clearTimeout(debounceTimer);
     const run = () => {
-      const hash = link(page, changed(view.query, { [name]: value.trim() }));
-      typing = null;
+      const hash = routeURL(page, withChanges(view.query, { [name]: value.trim() }));
+      debounceTimer = null;
       if (value.trim() !== (view.query.get(name) ?? "")) {
         name === fields[0][0] && view.query.get(name) ? location.replace(hash) : location.hash = hash;
       }
     };
     if (type === "change") run();
-    else if (name === fields[0][0]) typing = setTimeout(run, 400);
+    else if (name === fields[0][0]) debounceTimer = setTimeout(run, 400);
   }
 
-  function bulk(items) {
+  function renderSelectionBar(items) {
     const all = total?.(view.query),
-      rest = items.length === view.state.items?.length && view.state.pages?.length > 0 && sweeps?.(view.query);
-    show(
+      rest = items.length === view.state.items?.length && view.state.pages?.length > 0 && bulkActions?.(view.query);
+    render(
       bottom,
       items.length > 0 && h(
         "div.bulk",
         h("b", `${items.length} selected`),
-        tools(items.filter((item) => !item.gone && !item.past)).filter(([, fit]) => fit.length).map((
-          [label, fit, f, kind],
-        ) =>
-          button(fit.length < items.length ? `${label} (${fit.length})` : label, () => f(fit).then(table.clear), kind)
+        tools(items.filter((item) => !item.gone && !item.isArchived)).filter(([, applicable]) => applicable.length).map(
+          (
+            [label, applicable, callback, kind],
+          ) =>
+            button(
+              applicable.length < items.length ? `${label} (${applicable.length})` : label,
+              () => callback(applicable).then(table.clear),
+              kind,
+            ),
         ),
         button("Clear selection", table.clear, "quiet"),
-        rest && h("span.tools.needs-admin", dim(`All ${all ? `${number(all)} ` : ""}matching ${noun}s:`), rest),
+        rest &&
+          h("span.tools.needs-admin", mutedText(`All ${all ? `${formatNumber(all)} ` : ""}matching ${noun}s:`), rest),
       ),
     );
   }
 
-  function nothing() {
+  function emptyState() {
     const { busy, until } = view.state, [, key, value] = view.query.get("text")?.match(/^([\w.-]+):? (\S+)$/) ?? [];
     return busy ? h("h2", "Searching…") : !filters().length && !view.query.has("cursor") ? empty() : [
-      h("h2", `No matching ${noun}s${until ? ` since ${moment(until)}` : ""}`),
+      h("h2", `No matching ${noun}s${until ? ` since ${formatShortDate(until)}` : ""}`),
       h(
         "div.chips",
-        key && away(page, `Search for ${key}=${value}`, changed(view.query, { text: `${key}=${value}` })),
+        key && linkButton(page, `Search for ${key}=${value}`, withChanges(view.query, { text: `${key}=${value}` })),
         filters().map(([name]) =>
-          away(page, `Clear ${filterName(name)} filter`, changed(view.query, { [name]: null }))
+          linkButton(page, `Clear ${filterName(name)} filter`, withChanges(view.query, { [name]: null }))
         ),
       ),
     ];
   }
 
   function draw() {
-    const { query, state: { items, news, changes, pages = [], count = total?.(query), until, busy, missing, note } } =
-        view,
+    const {
+        query,
+        state: { items, newCount, changes, pages = [], count = total?.(query), until, busy, missing, note },
+      } = view,
       all = chips?.(query) ?? [];
-    const holds = ({ set }) => Object.entries(set).every(([name, value]) => (query.get(name) ?? "") === (value ?? "")),
-      chosen = all.find(holds);
-    show(choices, all.map((one) => chip(one, link(page, changed(query, one.set)), one === chosen)));
-    show(
-      loose,
+    const isActive = ({ set }) =>
+        Object.entries(set).every(([name, value]) => (query.get(name) ?? "") === (value ?? "")),
+      chosen = all.find(isActive);
+    render(choices, all.map((one) => chip(one, routeURL(page, withChanges(query, one.set)), one === chosen)));
+    render(
+      extraFilters,
       filters().filter(([name]) =>
         !fields.some(([known]) => known === name) && !chosen?.set[name] && !(range && RANGE.includes(name))
       ).map(([name, value]) =>
         chip(
           { title: `${filterName(name)}: ${value.length > 24 ? `…${value.slice(-8)}` : value} ×` },
-          link(page, changed(query, { [name]: null })),
+          routeURL(page, withChanges(query, { [name]: null })),
           true,
         )
       ),
     );
     const set = filters().filter(([name]) => name !== fields[0]?.[0]).length;
-    show(opener, set ? `Filters (${set})` : "Filters");
-    show(actions, items?.length > 0 && sweeps?.(query));
-    show(
+    render(filterToggle, set ? `Filters (${set})` : "Filters");
+    render(actions, items?.length > 0 && bulkActions?.(query));
+    render(
       top,
-      !items && failure ? problem(failure) : (news || changes) > 0 && button(
-        news
-          ? `Show ${news >= 50 ? `the newest ${noun}s` : plural(news, `new ${noun}`)}`
+      !items && failure ? errorBox(failure) : (newCount || changes) > 0 && button(
+        newCount
+          ? `Show ${newCount >= 50 ? `the newest ${noun}s` : plural(newCount, `new ${noun}`)}`
           : `Refresh (${plural(changes, noun)} changed)`,
         () => {
           view.state = {};
@@ -193,48 +220,51 @@ export function list(
       ),
     );
     card.ariaBusy = !items && !failure || null;
-    if (items || failure) table.show(items ?? [], view.order());
+    if (items || failure) table.render(items ?? [], view.order());
     table.element.hidden = !items && Boolean(failure);
-    show(
+    render(
       foot,
       items && Boolean(items.length || pages.length || until || note || missing?.length) &&
         h(
           "footer.foot",
-          dim(
+          mutedText(
             count > items.length ? `${items.length} of ${plural(count, noun)}` : plural(items.length, noun),
-            until && `, ${busy ? "searching" : "searched"} back to ${moment(until)}`,
+            until && `, ${busy ? "searching" : "searched"} back to ${formatShortDate(until)}`,
             missing?.length > 0 && `; incomplete because ${missing.join(", ")} did not respond`,
             note,
           ),
           pages.map(([title, changes, key]) =>
-            h("a.button", { href: link(page, changed(query, changes)), "data-key": key }, title)
+            h("a.button", { href: routeURL(page, withChanges(query, changes)), "data-key": key }, title)
           ),
         ),
     );
   }
 
-  on("age", () => {
-    const old = (performance.now() - at()) / 1000;
-    show(age, old >= 0 && (old < 2.5 ? "Live" : `Updated ${seconds(Math.floor(old))} ago`));
-    age.classList.toggle("fresh", old < 2.5);
-    card.classList.toggle("stale", old > 5 && !live.paused);
+  on("tick", () => {
+    const ageSeconds = (performance.now() - at()) / 1000;
+    render(
+      age,
+      ageSeconds >= 0 && (ageSeconds < 2.5 ? "Live" : `Updated ${formatDuration(Math.floor(ageSeconds))} ago`),
+    );
+    age.classList.toggle("fresh", ageSeconds < 2.5);
+    card.classList.toggle("stale", ageSeconds > 5 && !live.paused);
   });
-  atEnd(() => clearTimeout(typing));
-  const turn = (key) => () => foot.querySelector(`[data-key="${key}"]`)?.click();
-  app.keys({ j: table.focus, "[": turn("["), "]": turn("]") });
+  onCleanup(() => clearTimeout(debounceTimer));
+  const clickPageLink = (key) => () => foot.querySelector(`[data-key="${key}"]`)?.click();
+  app.keys({ j: table.focus, "[": clickPageLink("["), "]": clickPageLink("]") });
   return {
     bar,
     element,
     view,
     draw,
-    renew,
+    refresh,
     update({ query, path }) {
       if (String(query) !== String(view.query ?? "-")) {
         Object.assign(view, { query, state: {} });
         for (
           const { lastChild: input } of inputs
         ) {
-          if (!typing && input.value.trim() !== (query.get(input.name) ?? "")) {
+          if (!debounceTimer && input.value.trim() !== (query.get(input.name) ?? "")) {
             input.value = query.get(input.name) ??
               "";
           }
@@ -243,15 +273,15 @@ export function list(
         failure = null;
         table.clear();
         draw();
-        renew();
+        refresh();
       }
-      side?.(path[[page].flat().length - 1], link(page, query));
+      updatePanel?.(path[[page].flat().length - 1], routeURL(page, query));
     },
   };
 }
 
-// A page that is one list.
-export function alone(main, title, { bar, element, update }, ...between) {
+// Mounts a view that consists of one list, and returns its update function.
+export function mountListView(main, title, { bar, element, update }, ...between) {
   main.append(h("h1.hidden", title), bar, ...between, element);
   return update;
 }

@@ -1,22 +1,22 @@
-// Asks for a token when a node wants one, and tells the page whose it is.
+// The sign-in form, and the lookup of the token's name and scopes.
 
-import { enter, field, get, h, notice, pass, show } from "./kit.js";
+import { auth, field, get, h, notice, render, setToken } from "./common.js";
 
-const blind = (caller) =>
+const scopeError = (caller) =>
   !caller.scopes.includes("watch") &&
   `The token ${caller.name} cannot open the dashboard, which requires the read or watch scope.`;
 
-function form(reason) {
+function showLoginForm(reason) {
   const errors = h("div", { role: "alert" }, reason && notice(reason)),
     token = field("API token", { type: "password", placeholder: "apus_…", required: true });
   async function submit(event) {
     event.preventDefault();
     const text = token.lastChild.value.trim();
-    const wrong = /^apus_[\w.-]+$/.test(text)
-      ? await get("/api/whoami", null, text).then(blind, (error) => error.detail)
+    const problem = /^apus_[\w.-]+$/.test(text)
+      ? await get("/api/whoami", null, text).then(scopeError, (error) => error.detail)
       : "An API token starts with apus_ and contains no spaces.";
-    if (wrong) return show(errors, notice(wrong));
-    enter(text);
+    if (problem) return render(errors, notice(problem));
+    setToken(text);
   }
   document.querySelector("dialog")?.close();
   document.body.classList.add("locked");
@@ -42,16 +42,16 @@ function form(reason) {
   token.lastChild.focus();
 }
 
-export function login() {
-  // Without a token there is nothing wrong to tell of.
-  pass.refused = (reason) => {
-    if (!pass.locked) form(pass.token && reason);
-    pass.locked = true;
+export function setUpLogin() {
+  // On the first visit there is no token yet, so the form shows no error.
+  auth.onRejected = (reason) => {
+    if (!auth.locked) showLoginForm(auth.token && reason);
+    auth.locked = true;
   };
-  if (pass.token) {
+  if (auth.token) {
     get("/api/whoami").then((caller) => {
-      if (blind(caller)) return pass.refused(blind(caller));
-      Object.assign(pass, { name: caller.name, caller });
+      if (scopeError(caller)) return auth.onRejected(scopeError(caller));
+      Object.assign(auth, { name: caller.name, caller });
       for (const scope of ["submit", "admin"]) {
         document.body.classList.toggle(`lacks-${scope}`, !caller.scopes.includes(scope));
       }

@@ -2,37 +2,37 @@
 
 import {
   button,
-  bytes,
-  col,
-  dim,
-  facts,
+  cardHeader,
+  clientPagedSource,
+  column,
+  confirmDialog,
+  createList,
+  definitionList,
+  errorBox,
+  formatBytes,
+  formatDuration,
+  formatElapsed,
+  formatNumber,
   get,
   h,
-  head,
-  label,
-  lasted,
-  list as listed,
   live,
-  number,
+  mutedText,
+  nameLabel,
   on,
   plural,
-  problem,
-  repeat,
-  running,
-  seconds,
+  poll,
+  relativeTime,
+  render,
+  routeLink,
+  runningCount,
   send,
-  show,
-  sure,
-  table,
-  time,
-  to,
+  simpleTable,
   toast,
-  whole,
-} from "./kit.js";
-import { activity } from "./activity.js";
-import { replicas } from "./replicas.js";
+} from "./common.js";
+import { activityCard } from "./activity.js";
+import { replicaDiagram } from "./replicas.js";
 
-const words = {
+const stateLabels = {
   alive: "Alive",
   suspect: "Not responding",
   dead: "Down",
@@ -41,125 +41,141 @@ const words = {
   absent: "Absent",
 };
 const lamps = { alive: "completed", suspect: "pending", dead: "failed" };
-const list = (names) => names.length ? [...new Set(names)].map((name, i) => [i > 0 && ", ", label(name)]) : "None";
-const state = (m) =>
-  h("span.state", h(`i.lamp.${lamps[m.state]}`), m.load?.draining ? "Draining" : words[m.state] ?? m.state);
+const nameList = (names) =>
+  names.length ? [...new Set(names)].map((name, i) => [i > 0 && ", ", nameLabel(name)]) : "None";
+const memberStatus = (m) =>
+  h("span.state", h(`i.lamp.${lamps[m.state]}`), m.load?.draining ? "Draining" : stateLabels[m.state] ?? m.state);
 
-async function command(name, verb, confirmation) {
-  await send("POST", ["nodes", name, verb]);
+async function sendNodeCommand(name, command, confirmation) {
+  await send("POST", ["nodes", name, command]);
   toast(confirmation);
 }
 
-const drain = (name) =>
-  sure(
+const confirmDrain = (name) =>
+  confirmDialog(
     `Drain ${name}?`,
     "The node finishes or hands over its tasks, and accepts no new work until it is restarted.",
     "Drain",
-    () => command(name, "drain", `Draining ${name}`),
+    () => sendNodeCommand(name, "drain", `Draining ${name}`),
   );
-const leave = (name) =>
-  sure(
+const confirmRemoval = (name) =>
+  confirmDialog(
     `Remove ${name} from the cluster?`,
     "The node finishes or hands over its tasks, leaves the cluster, and exits.",
     "Remove node",
-    () => command(name, "leave", `${name} is leaving the cluster`),
+    () => sendNodeCommand(name, "leave", `${name} is leaving the cluster`),
     name,
   );
 
 // The last sample from each node, since a node that is down reports nothing.
-const last = new Map();
+const lastSamples = new Map();
 on("sample", ({ nodes, at }) => {
-  for (const [name, node] of Object.entries(nodes)) if (node) last.set(name, { ...node, at });
+  for (const [name, node] of Object.entries(nodes)) if (node) lastSamples.set(name, { ...node, at });
 });
 
-function gone(m) {
-  const taken = live.cluster.takeovers.filter((t) =>
+function downNodeDetails(m) {
+  const failovers = live.cluster["takeovers"].filter((t) =>
       t.from === m.name && Date.parse(t.at) > Date.parse(m.since) - 60000
     ),
-    was = last.get(m.name);
+    lastSample = lastSamples.get(m.name);
   return [
-    facts([["Status", state(m)], ["Status changed", time(m.since)], ["HTTP address", h("code", m.http)], [
+    definitionList([["Status", memberStatus(m)], ["Status changed", relativeTime(m.since)], [
+      "HTTP address",
+      h("code", m.http),
+    ], [
       "Last known tasks",
-      was && `${number(was.open)} unfinished, ${running(was)} running`,
-    ], ["Since startup", was && `${number(was.done)} completed, ${number(was.failed)} failed`]]),
-    taken.length > 0 &&
-    table(
+      lastSample && `${formatNumber(lastSample.open)} unfinished, ${runningCount(lastSample)} running`,
+    ], [
+      "Since startup",
+      lastSample && `${formatNumber(lastSample.done)} completed, ${formatNumber(lastSample.failed)} failed`,
+    ]]),
+    failovers.length > 0 &&
+    simpleTable(
       ["New owner", "Recovered", "Interrupted", "Unfinished"],
-      taken.map((t) => [to(["nodes", t.to], t.to), ...[t.recovered, t.was_running, t.left].map(number)]),
+      failovers.map((
+        t,
+      ) => [routeLink(["nodes", t.to], t.to), ...[t.recovered, t.was_running, t.left].map(formatNumber)]),
       "Failovers",
     ),
   ];
 }
 
-function details(m, worker) {
-  const { ledgers, takeovers } = live.cluster, before = takeovers.findLast((t) => t.from === m.name);
-  if (["dead", "left"].includes(m.state)) return gone(m);
+function nodeDetails(m, worker) {
+  const { ledgers, "takeovers": failovers } = live.cluster, lastFailover = failovers.findLast((t) => t.from === m.name);
+  if (["dead", "left"].includes(m.state)) return downNodeDetails(m);
   return [
-    facts([
-      ["Status", state(m)],
-      ["Status changed", time(m.since)],
+    definitionList([
+      ["Status", memberStatus(m)],
+      ["Status changed", relativeTime(m.since)],
       ["HTTP address", h("code", m.http)],
       ["Peer address", h("code", m.peer)],
-      ["Tasks", `${number(m.load.open)} unfinished, ${number(m.load.ready)} ready`],
+      ["Tasks", `${formatNumber(m.load.open)} unfinished, ${formatNumber(m.load.ready)} ready`],
       [
         "Since startup",
-        `${number(m.completed)} completed, ${number(m.failed)} failed, ${number(m.stolen)} stolen from other nodes`,
+        `${formatNumber(m.completed)} completed, ${formatNumber(m.failed)} failed, ${
+          formatNumber(m.stolen)
+        } stolen from other nodes`,
       ],
-      ["Last failover", before && [`${before.to} took over ${plural(before.recovered, "task")} `, time(before.at)]],
-      ["Replicates to", list(ledgers.filter((l) => l.primary === m.name).flatMap((l) => l.backups))],
-      ["Holds replicas for", list(ledgers.filter((l) => l.backups.includes(m.name)).map((l) => l.primary))],
-      ["Journal size", m.disk && `${bytes(m.disk.journal_bytes)}${m.disk.full ? " (disk full)" : ""}`],
-      ["Slowest disk sync", m.disk && seconds(m.disk.worst_sync_seconds)],
-      ["Max event loop lag", m.turns && seconds(m.turns.longest_seconds)],
+      [
+        "Last failover",
+        lastFailover &&
+        [`${lastFailover.to} took over ${plural(lastFailover.recovered, "task")} `, relativeTime(lastFailover.at)],
+      ],
+      ["Replicates to", nameList(ledgers.filter((l) => l.primary === m.name).flatMap((l) => l.backups))],
+      ["Holds replicas for", nameList(ledgers.filter((l) => l.backups.includes(m.name)).map((l) => l.primary))],
+      ["Journal size", m.disk && `${formatBytes(m.disk.journal_bytes)}${m.disk.full ? " (disk full)" : ""}`],
+      ["Slowest disk sync", m.disk && formatDuration(m.disk.worst_sync_seconds)],
+      ["Max event loop lag", m.turns && formatDuration(m.turns.longest_seconds)],
     ]),
-    worker?.reachable && dim(`Built-in task types: ${worker.task_types.join(", ")}`),
+    worker?.reachable && mutedText(`Built-in task types: ${worker.task_types.join(", ")}`),
     worker?.reachable &&
-    table(
+    simpleTable(
       ["Slot", "Task", "Queue", "Owner", "Duration"],
       worker.slots.map((
         s,
         i,
       ) => [
         i + 1,
-        s.busy ? to(["tasks", s.task_id], s.task_type) : dim("Idle"),
-        s.queue && label(s.queue),
+        s.busy ? routeLink(["tasks", s.task_id], s.task_type) : mutedText("Idle"),
+        s.queue && nameLabel(s.queue),
         s.owner,
-        s.since && lasted(s.since),
+        s.since && formatElapsed(s.since),
       ]),
       "Slots",
     ),
   ];
 }
 
-function panel(name) {
+function nodePanel(name) {
   const tools = h("div.tools.needs-admin"), body = h("div.body");
-  const renew = repeat(1000, async (ask) => {
-    const workers = await ask("/api/workers").catch(() => null), m = live.cluster?.members.find((m) => m.name === name);
+  const refresh = poll(1000, async (fetchJSON) => {
+    const workers = await fetchJSON("/api/workers").catch(() => null),
+      m = live.cluster?.members.find((m) => m.name === name);
     if (!m) return;
-    show(
+    render(
       tools,
       ["alive", "suspect"].includes(m.state) &&
-        [button("Drain", () => drain(name)), button("Remove from cluster", () => leave(name))],
+        [button("Drain", () => confirmDrain(name)), button("Remove from cluster", () => confirmRemoval(name))],
     );
-    show(body, details(m, workers?.nodes.find((n) => n.node === name)));
+    render(body, nodeDetails(m, workers?.nodes.find((n) => n.node === name)));
   });
-  on("cluster", renew);
-  return h("aside.card.panel", { "aria-label": `Node ${name}` }, head(name), tools, body);
+  on("cluster", refresh);
+  return h("aside.card.panel", { "aria-label": `Node ${name}` }, cardHeader(name), tools, body);
 }
 
-function nodes(main, route, app) {
+function openNodeList(main, app) {
   const summary = h("p.second"),
     losses = h("div"),
     sample = (m, f) => live.sample?.nodes[m.name] ? f(live.sample.nodes[m.name]) : "–";
-  async function read(ask) {
-    const { members: all, losses: lost, view: { voters, copies } } = live.cluster ?? await ask("/api/cluster");
-    show(
+  async function read(fetchJSON) {
+    const { members: all, losses: lost, view: { voters, copies } } = live.cluster ?? await fetchJSON("/api/cluster");
+    render(
       summary,
       `Quorum: ${Math.floor(voters.length / 2) + 1} of ${
         plural(voters.length, "voting node")
       }. Replicas per task: ${copies}.`,
     );
-    show(
+    render(
       losses,
       lost.map((l) =>
         h(
@@ -172,25 +188,25 @@ function nodes(main, route, app) {
     );
     return all.filter((m) => m.state !== "absent");
   }
-  const members = listed(app, {
+  const members = createList(app, {
     page: "nodes",
     noun: "node",
     head: [h("header", h("h1", "Nodes"), summary), losses],
-    source: whole(read),
-    panel,
+    source: clientPagedSource(read),
+    panel: nodePanel,
     columns: [
-      col("main", "Node", (m) => to(["nodes", m.name], label(m.name))),
-      col("", "Status", state),
-      col("less", "Voting", (m) => m.voter ? "Yes" : "No"),
-      col("num less", "Journal size", (m) => bytes(m.disk?.journal_bytes)),
-      col("num less", "Completed", (m) => sample(m, (n) => number(n.done))),
-      col("num", "Busy slots", (m) => sample(m, (n) => `${running(n)} of ${n.slots}`), "Busy slots"),
-      col("num", "Unfinished tasks", (m) => sample(m, (n) => number(n.open)), "Unfinished"),
+      column("main", "Node", (m) => routeLink(["nodes", m.name], nameLabel(m.name))),
+      column("", "Status", memberStatus),
+      column("less", "Voting", (m) => m.voter ? "Yes" : "No"),
+      column("num less", "Journal size", (m) => formatBytes(m.disk?.journal_bytes)),
+      column("num less", "Completed", (m) => sample(m, (n) => formatNumber(n.done))),
+      column("num", "Busy slots", (m) => sample(m, (n) => `${runningCount(n)} of ${n.slots}`), "Busy slots"),
+      column("num", "Unfinished tasks", (m) => sample(m, (n) => formatNumber(n.open)), "Unfinished"),
     ],
   });
-  const diagram = h("div.scene", replicas(), activity());
+  const diagram = h("div.scene", replicaDiagram(), activityCard());
   main.append(diagram, members.element);
-  on("cluster", members.renew);
+  on("cluster", members.refresh);
   return (to) => {
     // The diagram would push the panel of a selected node out of view.
     diagram.hidden = to.path.length > 0;
@@ -198,25 +214,25 @@ function nodes(main, route, app) {
   };
 }
 
-const ledgers = (title, items) =>
+const ledgerTable = (title, items) =>
   items.length > 0 &&
   h(
     "section",
     h("h2", title),
-    table(
+    simpleTable(
       ["Original owner", "Replicas on", "Reachable replicas"],
-      items.map((l) => [l.founder, list(l.replicas), list(l.living)]),
+      items.map((l) => [l.founder, nameList(l.replicas), nameList(l.living)]),
       title,
     ),
   );
 
-async function recovery(place) {
+async function renderRecovery(container) {
   const r = await get("/api/cluster/recovery"),
     names = r.missing_voters.map((v) => v.name),
     missing = names.join(" and "),
     lost = r.lost_ledgers.length > 0;
   const recover = () =>
-    sure(
+    confirmDialog(
       "Recover without the missing nodes?",
       `Continue only if ${missing || "the missing nodes"} will never return. ${
         lost ? "Tasks that have no reachable replica will be lost." : "Every task has a reachable replica."
@@ -228,8 +244,8 @@ async function recovery(place) {
       },
       live.cluster.name,
     );
-  show(
-    place,
+  render(
+    container,
     r.needed
       ? h(
         "p.alarm",
@@ -248,8 +264,8 @@ async function recovery(place) {
         "p",
         "Restart the missing nodes with their original data directories. The cluster then resumes without data loss.",
       ),
-    ledgers("Tasks that recovery would lose", r.lost_ledgers),
-    ledgers("Tasks that recovery would keep", r.kept_ledgers),
+    ledgerTable("Tasks that recovery would lose", r.lost_ledgers),
+    ledgerTable("Tasks that recovery would keep", r.kept_ledgers),
     (r.needed || lost) && h("p", button("Recover without the missing nodes…", recover, "danger needs-admin")),
   );
 }
@@ -259,10 +275,10 @@ export default {
   title: "Nodes",
   key: "c",
   open(main, route, app) {
-    if (!route.query.has("missing")) return nodes(main, route, app);
-    const place = h("div.body.recovery");
-    main.append(h("section.card", h("header", h("h1", "Cluster recovery")), place));
-    repeat(3000, () => recovery(place), (error) => show(place, problem(error)));
+    if (!route.query.has("missing")) return openNodeList(main, app);
+    const container = h("div.body.recovery");
+    main.append(h("section.card", h("header", h("h1", "Cluster recovery")), container));
+    poll(3000, () => renderRecovery(container), (error) => render(container, errorBox(error)));
     return (to) => to.query.has("missing");
   },
 };

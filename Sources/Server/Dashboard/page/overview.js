@@ -1,96 +1,103 @@
 // The Overview: throughput, failures, alerts and queues.
 
 import {
-  all,
-  away,
+  cardHeader,
   chip,
-  curl,
+  curlCommand,
+  fetchAll,
+  formatDuration,
+  formatNumber,
+  formatRate,
   h,
-  head,
-  link,
+  linkButton,
   live,
-  nodes,
+  liveNodes,
+  longestWaitingQueue,
   now,
-  number,
-  oldest,
   on,
   plural,
-  rate,
-  repeat,
-  running,
-  seconds,
-  shell,
-  show,
+  poll,
+  recentSeries,
+  render,
+  routeLink,
+  routeURL,
+  runningCount,
+  shellCommand,
+  statusText,
   sum,
-  to,
-  total,
-  word,
-} from "./kit.js";
+} from "./common.js";
 import { samplesButton } from "./activity.js";
-import { alerts } from "./alerts.js";
-import { note, stories } from "./failover.js";
+import { alertsCard } from "./alerts.js";
+import { incidents, logEvent } from "./failover.js";
 import { plot, smooth } from "./plot.js";
-import { queueList, why } from "./queues.js";
+import { queueList, waitingBreakdown } from "./queues.js";
 
-const figure = (title, href, value, unit, hint) =>
-  h("a.figure", { href }, h("h2", title), h("p", h("strong", value), " ", h("span", unit)), h("span.hint", hint));
+const statTile = (title, href, value, unit, hint) =>
+  h("a.stat", { href }, h("h2", title), h("p", h("strong", value), " ", h("span", unit)), h("span.hint", hint));
 
 function longestWait(queues) {
-  const [queue, longest] = oldest(live.sample.queues),
+  const [queue, longest] = longestWaitingQueue(live.sample.queues),
     paused = queues.find((q) => q.settings.paused && q.oldest_age_seconds > longest);
-  if (paused) return `Oldest: ${seconds(paused.oldest_age_seconds)} in ${paused.name} (paused)`;
-  return queue ? `Oldest: ${seconds(longest)} in ${queue}` : "No backlog of ready tasks";
+  if (paused) return `Oldest: ${formatDuration(paused.oldest_age_seconds)} in ${paused.name} (paused)`;
+  return queue ? `Oldest: ${formatDuration(longest)} in ${queue}` : "No backlog of ready tasks";
 }
 
-function workersFigure(workers) {
+function workersTile(workers) {
   const online = workers.filter((w) => w.state !== "silent"), offline = workers.length - online.length;
   // A worker that does not report its slots has at least as many as it uses.
-  const slots = `${number(sum(online, (w) => w.busy))} of ${
+  const slots = `${formatNumber(sum(online, (w) => w.busy))} of ${
     plural(sum(online, (w) => w.slots ?? w.busy), "slot")
   } busy`;
-  return figure("Workers", "#workers", number(online.length), "online", [
+  return statTile("Workers", "#workers", formatNumber(online.length), "online", [
     online.length ? slots : "No workers connected",
     offline > 0 && `, ${offline} offline`,
   ]);
 }
 
-function figures(queues, workers) {
+function summaryTiles(queues, workers) {
   const { rates, cluster } = live,
-    letters = sum(nodes(), (n) => n.letters),
-    reasons = why(queues),
+    deadLetters = sum(liveNodes(), (n) => n.letters),
+    reasons = waitingBreakdown(queues),
     waiting = sum(reasons, ([, n]) => n);
-  const onWorkers = sum(workers.filter((w) => w.state !== "silent"), (w) => w.busy), onNodes = sum(nodes(), running);
+  const onWorkers = sum(workers.filter((w) => w.state !== "silent"), (w) => w.busy),
+    onNodes = sum(liveNodes(), runningCount);
   // The tasks of a node that does not respond are missing from the count.
   const incomplete = cluster?.members.some((m) => m.state === "suspect") ? "+" : "";
   return [
-    figure("Throughput", "#types", rate(rates.done), "completed/s", `${rate(rates.accepted)} submitted/s`),
-    figure(
+    statTile(
+      "Throughput",
+      "#types",
+      formatRate(rates.done),
+      "completed/s",
+      `${formatRate(rates.accepted)} submitted/s`,
+    ),
+    statTile(
       "Failures",
       "#errors",
-      number(letters),
-      letters === 1 ? "dead letter" : "dead letters",
-      `${rate(rates.failed)} failed/s`,
+      formatNumber(deadLetters),
+      deadLetters === 1 ? "dead letter" : "dead letters",
+      `${formatRate(rates.failed)} failed/s`,
     ),
-    figure(
+    statTile(
       "Waiting",
       "#tasks?status=pending,scheduled,blocked",
-      number(waiting) + incomplete,
+      formatNumber(waiting) + incomplete,
       waiting === 1 ? "task" : "tasks",
       longestWait(queues),
     ),
-    figure(
+    statTile(
       "Running",
       "#tasks?status=processing",
-      number(onWorkers + onNodes),
+      formatNumber(onWorkers + onNodes),
       onWorkers + onNodes === 1 ? "task" : "tasks",
-      `${number(onWorkers)} on workers, ${number(onNodes)} on nodes`,
+      `${formatNumber(onWorkers)} on workers, ${formatNumber(onNodes)} on nodes`,
     ),
-    workersFigure(workers),
+    workersTile(workers),
     h(
       "div.chips",
       h("span.second", reasons.length ? "Waiting by reason" : "No tasks are waiting"),
-      reasons.map(([mark, count, filter]) => chip({ title: word(mark), mark, count }, link("tasks", filter))),
-      to("types", "Slowest task types last night", { span: "night" }),
+      reasons.map(([mark, count, filter]) => chip({ title: statusText(mark), mark, count }, routeURL("tasks", filter))),
+      routeLink("types", "Slowest task types last night", { span: "night" }),
     ),
   ];
 }
@@ -98,7 +105,7 @@ function figures(queues, workers) {
 let paused = {};
 on("sample", ({ queues }) => {
   for (const [name, q] of Object.entries(queues)) {
-    if (name in paused && paused[name] !== q.paused) note(`Queue ${name} was ${q.paused ? "paused" : "resumed"}`);
+    if (name in paused && paused[name] !== q.paused) logEvent(`Queue ${name} was ${q.paused ? "paused" : "resumed"}`);
   }
   paused = Object.fromEntries(Object.entries(queues).map(([name, q]) => [name, q.paused]));
 });
@@ -106,7 +113,7 @@ on("sample", ({ queues }) => {
 const noQueues = () => [
   h("h2", "No tasks yet"),
   h("p", "Submit a task from the command line:"),
-  shell(curl('{"task_type": "noop"}')),
+  shellCommand(curlCommand('{"task_type": "noop"}')),
   samplesButton(),
 ];
 
@@ -114,42 +121,48 @@ export default {
   name: "overview",
   title: "Overview",
   key: "hn",
-  open(main, route, app) {
-    let known = [], workers = [], second;
+  open(main, _route, app) {
+    let knownQueues = [], workers = [], second;
     const queues = queueList(
       app,
-      (all) => (known = all).toSorted((a, b) => (b.oldest_age_seconds ?? -1) - (a.oldest_age_seconds ?? -1)),
+      (all) => (knownQueues = all).toSorted((a, b) => (b.oldest_age_seconds ?? -1) - (a.oldest_age_seconds ?? -1)),
       10,
-      { head: head("Queues", away("queues", "All queues")), empty: noQueues },
+      { head: cardHeader("Queues", linkButton("queues", "All queues")), empty: noQueues },
     );
-    repeat(2000, async (ask) => workers = await all("workers", ask));
-    const numbers = h("section.card.figures", { "aria-label": "Summary" }),
+    poll(2000, async (fetchJSON) => workers = await fetchAll("workers", fetchJSON));
+    const summary = h("section.card.stats", { "aria-label": "Summary" }),
       plots = [
         [
-          plot({ title: "Completed per second", kind: "completed", format: rate, least: 2 }),
-          () => smooth(total("done")),
+          plot({ title: "Completed per second", kind: "completed", format: formatRate, minimumMax: 2 }),
+          () => smooth(recentSeries("done")),
         ],
-        [plot({ title: "Failed per second", kind: "failed", format: rate, least: 2 }), () => smooth(total("failed"))],
-        [plot({ title: "Oldest wait", kind: "pending", format: seconds, least: 1 }), () => total("oldest")],
+        [
+          plot({ title: "Failed per second", kind: "failed", format: formatRate, minimumMax: 2 }),
+          () => smooth(recentSeries("failed")),
+        ],
+        [
+          plot({ title: "Oldest wait", kind: "pending", format: formatDuration, minimumMax: 1 }),
+          () => recentSeries("oldest"),
+        ],
       ];
     main.append(
       h("h1.hidden", "Overview"),
-      numbers,
-      alerts(),
+      summary,
+      alertsCard(),
       h("div.plots", plots.map(([{ element }]) => element)),
       queues.element,
     );
     function draw() {
       main.classList.toggle("waits-for-data", !live.sample);
-      if (live.sample) show(numbers, figures(known, workers));
+      if (live.sample) render(summary, summaryTiles(knownQueues, workers));
       if (second === (second = Math.floor(live.at / 1000))) return;
-      for (const [{ show }, values] of plots) {
-        show({
+      for (const [{ render }, values] of plots) {
+        render({
           values: values(),
           from: now() - 599000,
           step: 1000,
           about: "Last 10 min",
-          marks: stories.map((s) => ({ at: s.at, words: `${s.node} failed` })),
+          marks: incidents.map((s) => ({ at: s.at, text: `${s.node} failed` })),
         });
       }
     }

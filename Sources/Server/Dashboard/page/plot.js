@@ -1,40 +1,53 @@
-// Lines over time, drawn as SVG. What is not known stays a gap: a line never falls to zero for want of news.
+// SVG line charts. Missing data is drawn as a gap, never as zero.
 
-import { atEnd, button, clock, h, hour, minute, missing, show, sum, svg, table, weekday } from "./kit.js";
+import {
+  button,
+  clock,
+  formatTime,
+  formatTimeWithSeconds,
+  formatWeekday,
+  h,
+  isMissing,
+  onCleanup,
+  render,
+  simpleTable,
+  sum,
+  svg,
+} from "./common.js";
 
-const known = (v) => !missing(v);
+const isKnown = (v) => !isMissing(v);
 
-// Means of a few seconds: tasks that end together would draw a saw.
+// Returns a five-point moving average, because tasks that finish together would draw a sawtooth.
 export const smooth = (values) =>
   values.map((value, i) => {
-    const part = values.slice(Math.max(0, i - 4), i + 1).filter(known);
-    return known(value) ? sum(part) / part.length : value;
+    const part = values.slice(Math.max(0, i - 4), i + 1).filter(isKnown);
+    return isKnown(value) ? sum(part) / part.length : value;
   });
 
 function curve(values, x, y, low) {
   let line = "", area = "";
   values.forEach((value, i) => {
-    if (!known(value)) return;
-    const begins = !known(values[i - 1]), point = `${x(i).toFixed(1)} ${y(value).toFixed(1)}`;
+    if (!isKnown(value)) return;
+    const startsSegment = !isKnown(values[i - 1]), point = `${x(i).toFixed(1)} ${y(value).toFixed(1)}`;
     // A value without neighbours is a short dash.
-    line += begins ? `M${point}${known(values[i + 1]) ? "" : "m-2 0h4"}` : `L${point}`;
-    area += begins ? `M${x(i)} ${low}L${point}` : `L${point}`;
-    if (!known(values[i + 1])) area += `V${low}Z`;
+    line += startsSegment ? `M${point}${isKnown(values[i + 1]) ? "" : "m-2 0h4"}` : `L${point}`;
+    area += startsSegment ? `M${x(i)} ${low}L${point}` : `L${point}`;
+    if (!isKnown(values[i + 1])) area += `V${low}Z`;
   });
   return [svg("path.area", { d: area }), svg("path.line", { d: line })];
 }
 
-export function spark(kind, values) {
-  const most = Math.max(1e-9, ...values.filter(known));
+export function sparkline(kind, values) {
+  const max = Math.max(1e-9, ...values.filter(isKnown));
   return svg(
     `svg.spark.${kind}`,
     { viewBox: "0 0 120 32", preserveAspectRatio: "none", "aria-hidden": "true" },
-    curve(values, (i) => i * 120 / (values.length - 1), (v) => 30 - v / most * 27, 32),
+    curve(values, (i) => i * 120 / (values.length - 1), (v) => 30 - v / max * 27, 32),
   );
 }
 
 // Annotations get a band above the plot area, and axis labels a gutter beside it, so that no text overlaps the data.
-const LEFT = 56, RIGHT = 16, TOP = 22, HEIGHT = 168, LOW = HEIGHT - 24, MINUTE = 60000;
+const LEFT = 56, RIGHT = 16, TOP = 22, HEIGHT = 168, BOTTOM = HEIGHT - 24, MINUTE = 60000;
 const CHARACTER_WIDTH = 7, MAX_ANNOTATION = 24;
 
 // A duration with two units does not fit into the gutter, so "1 min 40 s" becomes "1.7 min".
@@ -46,82 +59,89 @@ function axisLabel(text) {
 }
 
 // Draws a line for each mark. Labels are placed from the newest to the oldest, and one that would overlap another is left out.
-function annotations(marks, place, width) {
+function annotations(marks, xOfTime, width) {
   let free = width - 4;
-  return marks.filter((mark) => place(mark.at) >= LEFT).sort((a, b) => b.at - a.at).map(({ at, words }) => {
-    const x = Math.min(width - RIGHT, place(at)),
-      text = words.length > MAX_ANNOTATION ? `${words.slice(0, MAX_ANNOTATION - 1)}…` : words;
-    const length = text.length * CHARACTER_WIDTH,
+  return marks.filter((mark) => xOfTime(mark.at) >= LEFT).sort((a, b) => b.at - a.at).map(({ at, text }) => {
+    const x = Math.min(width - RIGHT, xOfTime(at)),
+      label = text.length > MAX_ANNOTATION ? `${text.slice(0, MAX_ANNOTATION - 1)}…` : text;
+    const length = label.length * CHARACTER_WIDTH,
       end = Math.min(free, Math.max(x + length / 2, length + 4)),
       fits = end >= x && end >= length;
     if (fits) free = end - length - 8;
     return [
-      svg("path.mark", { d: `M${x} ${TOP - 5}V${LOW}` }),
-      fits && svg("text.marked", { x: end - length / 2, y: TOP - 9, "text-anchor": "middle" }, text),
+      svg("path.mark", { d: `M${x} ${TOP - 5}V${BOTTOM}` }),
+      fits && svg("text.marked", { x: end - length / 2, y: TOP - 9, "text-anchor": "middle" }, label),
     ];
   });
 }
 
-// The next round number, so that the axis does not change with each sample.
-const round = (n) => {
+// Rounds up to a round number, so that the axis does not change with every sample.
+const roundUpAxis = (n) => {
   const p = 10 ** Math.floor(Math.log10(n));
   return [1, 2, 3, 4, 6, 8, 10].map((f) => f * p).find((v) => v >= n * 0.999);
 };
 
-let plots = 0;
+let plotCount = 0;
 
-// `format(n)`: a number with its unit. `least`: the lowest top of the axis. `zoom(at)` follows a click.
-// `show` takes {values, from, step, marks: [{at, words}], about}, in milliseconds. A value is undefined where nothing is known, and null where there is no figure.
-export function plot({ title, kind, format, least, zoom }) {
-  let width = 600, pointer = null, numbers = false, data;
+// Creates a chart. `format(n)` formats a value with its unit, `minimumMax` is the lowest top of the axis, and
+// `zoom(at)` handles a click.
+// The chart's `render` takes {values, from, step, marks: [{at, text}], about}, with times in milliseconds. A value is
+// undefined if data is missing, and null if the metric does not apply.
+export function plot({ title, kind, format, minimumMax, zoom }) {
+  let width = 600, pointer = null, showsTable = false, data;
   const view = h("div.view"),
     head = h("header"),
     element = h(`figure.card.plot.${kind}`, head, view),
-    hatch = `hatch-${plots++}`;
+    hatch = `hatch-${plotCount++}`;
   const time = (i) => data.from + i * data.step,
-    dated = (at) => (data.step < MINUTE ? hour : data.step > MINUTE ? weekday : minute)(at);
+    formatAt = (at) =>
+      (data.step < MINUTE ? formatTimeWithSeconds : data.step > MINUTE ? formatWeekday : formatTime)(at);
 
   function draw() {
     if (!data) return;
-    show(
+    render(
       head,
       h("h2", title),
       h("span.second.small", data.about),
       button(
-        numbers ? "Chart" : "Table",
+        showsTable ? "Chart" : "Table",
         () => {
-          numbers = !numbers;
+          showsTable = !showsTable;
           draw();
         },
         "quiet small",
-        `Show ${title} as a ${numbers ? "chart" : "table"}`,
+        `Show ${title} as a ${showsTable ? "chart" : "table"}`,
       ),
     );
-    show(view, numbers ? h("div.numbers", { key: "table", tabindex: 0 }, figures(data.values)) : picture(data));
+    render(
+      view,
+      showsTable ? h("div.numbers", { key: "table", tabindex: 0 }, drawTable(data.values)) : drawChart(data),
+    );
   }
 
-  function picture({ values, from, step, marks }) {
+  function drawChart({ values, from, step, marks }) {
     const last = values.length - 1,
-      most = round(Math.max(least, ...values.filter(known))),
+      max = roundUpAxis(Math.max(minimumMax, ...values.filter(isKnown))),
       right = width - RIGHT,
-      place = (at) => x((at - from) / step);
+      xOfTime = (at) => x((at - from) / step);
     const x = (i) => LEFT + i / last * (right - LEFT),
-      y = (v) => LOW - v / most * (LOW - TOP),
+      y = (v) => BOTTOM - v / max * (BOTTOM - TOP),
       i = Math.max(0, Math.min(last, Math.round((pointer - LEFT) / (right - LEFT) * last)));
     const tick = MINUTE *
         [2, 5, 10, 15, 30, 120, 180, 360, 720, 1440, 2880, 5760].find((n) =>
-          place(from + n * MINUTE) - LEFT > 76 || n > 3000
+          xOfTime(from + n * MINUTE) - LEFT > 76 || n > 3000
         ),
       zone = clock.utc ? 0 : new Date(from).getTimezoneOffset() * MINUTE;
     const ticks = Array.from({ length: 20 }, (_, i) => (Math.ceil((from - zone) / tick) + i) * tick + zone).filter(
-      (at) => place(at) > LEFT + 16 && place(at) < right - 16,
+      (at) => xOfTime(at) > LEFT + 16 && xOfTime(at) < right - 16,
     );
-    // A single second is missing now and then, and what was before the first value is no gap.
-    const lost = (i) => values[i] === undefined,
+    // An isolated missing second is not hatched as a gap, and neither is the time before the first value.
+    const hasNoData = (i) => values[i] === undefined,
       first = values.findIndex((v) => v !== undefined),
-      gap = (i) => first >= 0 && i > first && i < last && lost(i) && (step > 1000 || lost(i - 1) || lost(i + 1));
-    const hovered = marks.filter((m) => Math.abs(place(m.at) - pointer) < 6).map((m) => `\n${m.words}`).join("");
-    const point = (event) => {
+      isGap = (i) =>
+        first >= 0 && i > first && i < last && hasNoData(i) && (step > 1000 || hasNoData(i - 1) || hasNoData(i + 1));
+    const hovered = marks.filter((m) => Math.abs(xOfTime(m.at) - pointer) < 6).map((m) => `\n${m.text}`).join("");
+    const handlePointer = (event) => {
       pointer = event.type === "pointermove" ? event.offsetX : null;
       draw();
     };
@@ -130,9 +150,13 @@ export function plot({ title, kind, format, least, zoom }) {
         "svg",
         {
           role: "img",
-          "aria-label": [title, ...marks.map((m) => `${m.words} at ${dated(m.at)}`)].join(", "),
+          "aria-label": [title, ...marks.map((m) => `${m.text} at ${formatAt(m.at)}`)].join(", "),
           viewBox: `0 0 ${width} ${HEIGHT}`,
-          on: { pointermove: point, pointerleave: point, click: () => pointer !== null && zoom?.(time(i)) },
+          on: {
+            pointermove: handlePointer,
+            pointerleave: handlePointer,
+            click: () => pointer !== null && zoom?.(time(i)),
+          },
         },
         svg("pattern", {
           id: hatch,
@@ -143,9 +167,9 @@ export function plot({ title, kind, format, least, zoom }) {
         }, svg("path", { d: "M0 0v6" })),
         svg("path", {
           fill: `url(#${hatch})`,
-          d: values.map((_, i) => gap(i) ? `M${x(i - .5)} ${TOP}H${x(i + .5)}V${LOW}H${x(i - .5)}z` : "").join(""),
+          d: values.map((_, i) => isGap(i) ? `M${x(i - .5)} ${TOP}H${x(i + .5)}V${BOTTOM}H${x(i - .5)}z` : "").join(""),
         }),
-        [0, most / 2, most].map(
+        [0, max / 2, max].map(
           (v) => [
             svg("path.level", { d: `M${LEFT} ${y(v)}H${right}` }),
             svg(
@@ -158,31 +182,33 @@ export function plot({ title, kind, format, least, zoom }) {
         ticks.map((at) =>
           svg(
             "text",
-            { x: place(at), y: HEIGHT - 6, "text-anchor": "middle" },
-            tick < 720 * MINUTE ? minute(at) : weekday(at).replace(/,? 00:00/, ""),
+            { x: xOfTime(at), y: HEIGHT - 6, "text-anchor": "middle" },
+            tick < 720 * MINUTE ? formatTime(at) : formatWeekday(at).replace(/,? 00:00/, ""),
           )
         ),
-        curve(values, x, y, LOW),
-        annotations(marks, place, width),
-        pointer !== null && svg("path.cross", { d: `M${x(i)} ${TOP}V${LOW}` }),
+        curve(values, x, y, BOTTOM),
+        annotations(marks, xOfTime, width),
+        pointer !== null && svg("path.cross", { d: `M${x(i)} ${TOP}V${BOTTOM}` }),
       ),
       pointer !== null &&
       h(
         "output.tip",
         { style: { left: `${Math.min(width - 150, x(i) + 8)}px` } },
-        `${dated(time(i))}  ${lost(i) ? "No data" : format(values[i])}${hovered}`,
+        `${formatAt(time(i))}  ${hasNoData(i) ? "No data" : format(values[i])}${hovered}`,
       ),
     ];
   }
 
-  function figures(values) {
+  function drawTable(values) {
     const size = Math.ceil(values.length / 30),
-      parts = values.map((_, i) => [i, i % size ? [] : values.slice(i, i + size).filter(known)]).filter(([, part]) =>
+      parts = values.map((_, i) => [i, i % size ? [] : values.slice(i, i + size).filter(isKnown)]).filter(([, part]) =>
         part.length
       );
-    return table(
+    return simpleTable(
       ["Time", "Mean", "Max"],
-      parts.reverse().map(([i, part]) => [dated(time(i)), format(sum(part) / part.length), format(Math.max(...part))]),
+      parts.reverse().map((
+        [i, part],
+      ) => [formatAt(time(i)), format(sum(part) / part.length), format(Math.max(...part))]),
       title,
     );
   }
@@ -194,10 +220,10 @@ export function plot({ title, kind, format, least, zoom }) {
     }
   });
   size.observe(view);
-  atEnd(() => size.disconnect());
+  onCleanup(() => size.disconnect());
   return {
     element,
-    show(now) {
+    render(now) {
       data = now;
       draw();
     },

@@ -1,34 +1,34 @@
-// Queues: what waits in them, pause and resume, and the settings of one.
+// The Queues view: waiting tasks, pause and resume, and a panel with the settings of one queue.
 
 import * as act from "./actions.js";
 import {
-  all,
-  alone,
-  bar,
   button,
-  can,
-  col,
-  dim,
-  form,
+  cardHeader,
+  clientPagedSource,
+  column,
+  countBar,
+  createList,
+  errorBox,
+  fetchAll,
+  formatDuration,
+  formatNumber,
   h,
-  head,
-  label,
-  list,
+  mountListView,
+  mutedText,
+  nameLabel,
   notice,
-  number,
-  problem,
-  repeat,
-  seconds,
-  show,
-  state,
+  poll,
+  render,
+  routeLink,
+  settingsForm,
+  simpleTable,
+  statusLabel,
+  statusText,
   sum,
-  table,
-  to,
-  waiting,
-  whole,
-  word,
-} from "./kit.js";
-import { past } from "./history.js";
+  supports,
+  waitingByReason,
+} from "./common.js";
+import { historyCharts } from "./history.js";
 
 // [setting, title, what an empty field means]
 const settings = [
@@ -41,126 +41,151 @@ const settings = [
   ["timeout", "Default timeout (seconds)", "300"],
 ];
 
-function toggle({ name, settings: { paused } }, kind) {
-  const verb = paused ? "Resume" : "Pause";
-  return button(verb, () => act.pause(name, !paused), `needs-admin ${kind ?? ""}`, `${verb} ${name}`);
+function pauseButton({ name, settings: { paused } }, kind) {
+  const action = paused ? "Resume" : "Pause";
+  return button(action, () => act.setQueuePaused(name, !paused), `needs-admin ${kind ?? ""}`, `${action} ${name}`);
 }
 
-const waits = ({ depth }) => depth.pending + depth.scheduled + depth.blocked;
+const waitingCount = ({ depth }) => depth.pending + depth.scheduled + depth.blocked;
 
-// [state or reason, count, filter of the tasks] for what waits in these queues.
-export const why = (queues) =>
-  waiting(queues)?.map(([waiting, n]) => [waiting, n, { waiting }]) ??
+// Returns the waiting tasks of these queues as [reason, count, task filter]. Older nodes report a status instead of a
+// reason.
+export const waitingBreakdown = (queues) =>
+  waitingByReason(queues)?.map(([waiting, n]) => [waiting, n, { waiting }]) ??
     ["pending", "scheduled", "blocked"].map((status) => [status, sum(queues, (q) => q.depth[status]), { status }])
       .filter(([, n]) => n);
 
-// `order(queues)` gets all that there are, and gives their usual order.
+// Creates the queue list. `order(queues)` receives all queues, and returns them in their default order.
 export function queueList(app, order, size, more) {
-  let most;
-  async function read(ask) {
-    const queues = await all("queues", ask);
-    most = [waits, (q) => q.depth.processing].map((f) => Math.max(...queues.map(f)));
+  let maxCounts;
+  async function read(fetchJSON) {
+    const queues = await fetchAll("queues", fetchJSON);
+    maxCounts = [waitingCount, (q) => q.depth.processing].map((f) => Math.max(...queues.map(f)));
     return order(queues);
   }
-  const timed = (title, kind) =>
-    col("num less", title, ({ recent }) => seconds(recent[kind].p95), null, ({ recent }) => recent[kind].p95);
-  return list(app, {
+  const latencyColumn = (title, kind) =>
+    column("num less", title, ({ recent }) => formatDuration(recent[kind].p95), null, ({ recent }) => recent[kind].p95);
+  return createList(app, {
     page: "queues",
     noun: "queue",
-    source: whole(read, { size }),
+    source: clientPagedSource(read, { size }),
     empty: () => [h("h2", "No queues yet"), h("p", "A queue is created when a task is first submitted to it.")],
     ...more,
     columns: [
-      col(
+      column(
         "first",
         "Queue",
         (
           { name, settings },
           query,
-        ) => [to(["queues", name], label(name), query), settings.paused && h("span.badge", "Paused")],
+        ) => [routeLink(["queues", name], nameLabel(name), query), settings.paused && h("span.badge", "Paused")],
         null,
         (q) => q.name,
       ),
-      col("num count", "Waiting", (queue) => bar("pending", waits(queue), most[0]), "Waiting", waits),
-      col("says", "Waiting by reason", (queue) =>
-        why([queue]).map((
+      column(
+        "num count",
+        "Waiting",
+        (queue) => countBar("pending", waitingCount(queue), maxCounts[0]),
+        "Waiting",
+        waitingCount,
+      ),
+      column("detail", "Waiting by reason", (queue) =>
+        waitingBreakdown([queue]).map((
           [reason, n, filter],
           i,
         ) => [
           i > 0 && ", ",
-          to("tasks", reason === "unserved" ? `${number(n)} without a worker` : `${number(n)} ${word(reason)}`, {
-            queue: queue.name,
-            ...filter,
-          }),
+          routeLink(
+            "tasks",
+            reason === "unserved" ? `${formatNumber(n)} without a worker` : `${formatNumber(n)} ${statusText(reason)}`,
+            {
+              queue: queue.name,
+              ...filter,
+            },
+          ),
         ])),
-      col("num", "Oldest wait", (queue) => seconds(queue.oldest_age_seconds), "Oldest", (q) => q.oldest_age_seconds),
-      col(
+      column(
+        "num",
+        "Oldest wait",
+        (queue) => formatDuration(queue.oldest_age_seconds),
+        "Oldest",
+        (q) => q.oldest_age_seconds,
+      ),
+      column(
         "num count",
         "Running",
         ({ depth, settings: { concurrency } }) =>
-          bar("processing", depth.processing, most[1], concurrency && dim(` of ${number(concurrency)}`)),
+          countBar(
+            "processing",
+            depth.processing,
+            maxCounts[1],
+            concurrency && mutedText(` of ${formatNumber(concurrency)}`),
+          ),
         "Running",
         (q) => q.depth.processing,
       ),
-      col(
+      column(
         "num wide",
         "Dead letters",
-        ({ name, depth }) => depth.failed ? to("errors", number(depth.failed), { queue: name }) : "0",
+        ({ name, depth }) => depth.failed ? routeLink("errors", formatNumber(depth.failed), { queue: name }) : "0",
         null,
         (q) => q.depth.failed,
       ),
-      col(
+      column(
         "num less",
         "In / out per second",
         ({ recent }) => `${recent.arrival_rate.toFixed(1)} / ${recent.completion_rate.toFixed(1)}`,
       ),
-      timed("p95 wait", "wait"),
-      timed("p95 run time", "run"),
-      col("acts needs-admin", "", (queue) => toggle(queue, "small")),
+      latencyColumn("p95 wait", "wait"),
+      latencyColumn("p95 run time", "run"),
+      column("row-actions needs-admin", "", (queue) => pauseButton(queue, "small")),
     ],
   });
 }
 
-function panel(name) {
+function queuePanel(name) {
   const tool = h("span"),
     numbers = h("div.body"),
-    holder = h("div.body"),
-    plots = can("past") && past(["queues", name], { queue: name }, ["done", "waiting", "wait"]);
-  repeat(1000, async (ask) => {
-    const queue = await ask(["queues", name]),
-      { depth, recent: { wait, run }, held_task_types: held, missing, settings: was } = queue;
-    const tile = (page, n, status, query) => to(page, [h("b", number(n)), state(status)], { queue: name, ...query });
-    show(tool, toggle(queue, was.paused ? "primary" : null));
-    show(
+    settingsContainer = h("div.body"),
+    plots = supports("past") && historyCharts(["queues", name], { queue: name }, ["done", "waiting", "wait"]);
+  poll(1000, async (fetchJSON) => {
+    const queue = await fetchJSON(["queues", name]),
+      { depth, recent: { wait, run }, held_task_types: held, missing, settings: saved } = queue;
+    const tile = (page, n, status, query) =>
+      routeLink(page, [h("b", formatNumber(n)), statusLabel(status)], { queue: name, ...query });
+    render(tool, pauseButton(queue, saved.paused ? "primary" : null));
+    render(
       numbers,
-      was.paused && notice("This queue is paused. Its tasks will not start until it is resumed."),
+      saved.paused && notice("This queue is paused. Its tasks will not start until it is resumed."),
       held?.length > 0 && notice(`The circuit breaker is open for these task types: ${held.join(", ")}`),
       missing.length > 0 && notice(`These numbers are incomplete because ${missing.join(", ")} did not respond.`),
       h(
         "div.depths",
-        why([queue]).map(([reason, n, filter]) => tile("tasks", n, reason, filter)),
+        waitingBreakdown([queue]).map(([reason, n, filter]) => tile("tasks", n, reason, filter)),
         tile("tasks", depth.processing, "processing", { status: "processing" }),
         tile("errors", depth.failed, "failed"),
       ),
-      table(
+      simpleTable(
         ["Last minute", "p50", "p95", "p99"],
-        [["Wait time", wait], ["Run time", run]].map(([title, q]) => [title, ...[q.p50, q.p95, q.p99].map(seconds)]),
+        [["Wait time", wait], ["Run time", run]].map((
+          [title, q],
+        ) => [title, ...[q.p50, q.p95, q.p99].map(formatDuration)]),
         "Latency",
       ),
     );
-    form(
+    settingsForm(
       settings,
-      { ...was, weight: was.weight === 1 ? null : was.weight },
-      (changes) => act.set(["queues", name], changes, was, `Saved the settings of queue ${name}`),
-    )(holder);
-  }, (error) => show(numbers, problem(error)));
+      { ...saved, weight: saved.weight === 1 ? null : saved.weight },
+      (changes) => act.updateSettings(["queues", name], changes, saved, `Saved the settings of queue ${name}`),
+    )(settingsContainer);
+  }, (error) => render(numbers, errorBox(error)));
   return h(
     "aside.card.panel",
     { "aria-label": `Queue ${name}` },
-    head(name, tool),
+    cardHeader(name, tool),
     numbers,
     plots && h("div.body", plots.bar, plots.element),
-    holder,
+    settingsContainer,
   );
 }
 
@@ -168,6 +193,10 @@ export default {
   name: "queues",
   title: "Queues",
   key: "q",
-  open: (main, route, app) =>
-    alone(main, "Queues", queueList(app, (queues) => queues, 100, { panel, fields: [["text", "Search queues"]] })),
+  open: (main, _route, app) =>
+    mountListView(
+      main,
+      "Queues",
+      queueList(app, (queues) => queues, 100, { panel: queuePanel, fields: [["text", "Search queues"]] }),
+    ),
 };

@@ -1,25 +1,37 @@
 // The replica diagram: one row per node, with its slots, the tasks it owns and the replicas it holds for other nodes.
 
-import { h, live, minute, now, number, on, plural, running, seconds, show, to } from "./kit.js";
-import { AGREED, calm, OWNED, SAFE, scene, SILENT } from "./failover.js";
+import {
+  formatDuration,
+  formatNumber,
+  formatTime,
+  h,
+  live,
+  now,
+  on,
+  plural,
+  render,
+  routeLink,
+  runningCount,
+} from "./common.js";
+import { AGREED, currentScene, OWNED, reducedMotion, SAFE, SILENT } from "./failover.js";
 
-const short = (name) => name.match(/\d+$/)?.[0] ?? name.slice(0, 2);
-const hide = { "aria-hidden": "true" };
+const shortName = (name) => name.match(/\d+$/)?.[0] ?? name.slice(0, 2);
+const ariaHidden = { "aria-hidden": "true" };
 
-// The ledgers of a sample, held back to where the stories are: the picture is slower than the cluster.
-function ledgers(sample, stories) {
+// Returns the sample's ledgers as of each incident's animation phase, which lags behind the cluster.
+function animatedLedgers(sample, incidents) {
   const shown = new Map(sample.ledgers.map((l) => [l.id, l]));
-  for (const { node, before, takeovers, shown: phase } of stories) {
+  for (const { node, before, ledgerFailovers, shown: phase } of incidents) {
     for (const old of before.ledgers) {
       const own = old.primary === node,
         l = shown.get(old.id) ?? { ...old, open: 0 },
-        to = own ? takeovers.get(old.id)?.to ?? l.primary : l.primary;
+        to = own ? ledgerFailovers.get(old.id)?.to ?? l.primary : l.primary;
       if (!own && !old.backups.includes(node)) continue;
       if (phase < OWNED) shown.set(old.id, own ? old : { ...l, backups: old.backups });
       else {shown.set(old.id, {
           ...l,
           primary: to,
-          was: own && node,
+          formerOwner: own && node,
           backups: l.backups.filter((b) => b !== node && b !== to && (phase >= SAFE || old.backups.includes(b))),
         });}
     }
@@ -27,28 +39,34 @@ function ledgers(sample, stories) {
   return [...shown.values()];
 }
 
-// What is on the disk of a node, one row for each node whose tasks they are. A row keeps its place and its element when the
-// copy becomes the node's own: it wakes up where it is.
-function disk(name, all, story) {
+// Returns the tasks on a node's disk, with one row per original owner. When a replica is promoted, its row keeps its
+// position and its element, so that the change is animated in place.
+function diskRows(name, all, incident) {
   const rows = new Map();
-  const add = (of, kind, open, words) =>
-    rows.set(of, { of, kind, words, open: (rows.get(of)?.open ?? 0) + (open ?? 0) });
-  for (const { primary, backups, was, open } of all) {
-    if (primary === name) add(was || name, was ? "own woke" : "own", open, was ? `taken over from ${was}` : "owned");
-    else if (backups.includes(name)) {
-      add(was || primary, "copy", open, `${was ? "newly " : ""}replicated from ${primary}`);
+  const add = (owner, kind, open, text) =>
+    rows.set(owner, { owner, kind, text, open: (rows.get(owner)?.open ?? 0) + (open ?? 0) });
+  for (const { primary, backups, formerOwner, open } of all) {
+    if (primary === name) {
+      add(
+        formerOwner || name,
+        formerOwner ? "own promoted" : "own",
+        open,
+        formerOwner ? `taken over from ${formerOwner}` : "owned",
+      );
+    } else if (backups.includes(name)) {
+      add(formerOwner || primary, "copy", open, `${formerOwner ? "newly " : ""}replicated from ${primary}`);
     }
   }
-  if (story?.shown >= OWNED) {
-    const to = [...new Set([...story.takeovers.values()].map((t) => t.to))].join(" and ");
-    for (const l of story.before.ledgers) if (l.primary === name) add(name, "ghost", l.open, `moved to ${to}`);
+  if (incident?.shown >= OWNED) {
+    const to = [...new Set([...incident.ledgerFailovers.values()].map((t) => t.to))].join(" and ");
+    for (const l of incident.before.ledgers) if (l.primary === name) add(name, "ghost", l.open, `moved to ${to}`);
   }
-  return [...rows.values()].filter((r) => r.open || !/woke|ghost/.test(r.kind)).sort((a, b) =>
-    (b.of === name) - (a.of === name) || a.of.localeCompare(b.of)
+  return [...rows.values()].filter((r) => r.open || !/promoted|ghost/.test(r.kind)).sort((a, b) =>
+    (b.owner === name) - (a.owner === name) || a.owner.localeCompare(b.owner)
   );
 }
 
-const words = {
+const stateLabels = {
   alive: "Alive",
   still: "Not starting tasks",
   silent: "Not responding",
@@ -56,12 +74,12 @@ const words = {
   draining: "Draining",
 };
 
-function lanes({ sample, stories, again }) {
-  const all = ledgers(sample, stories);
+function laneModels({ sample, incidents, isReplay }) {
+  const all = animatedLedgers(sample, incidents);
   return live.cluster.members.filter((m) => !["left", "absent"].includes(m.state)).map((member) => {
-    const { name } = member, story = stories.find((s) => s.node === name), phase = story?.shown ?? 0;
-    const node = (story && phase < AGREED ? story.before : sample).nodes[name],
-      dead = !again && !story && member.state === "dead";
+    const { name } = member, incident = incidents.find((s) => s.node === name), phase = incident?.shown ?? 0;
+    const node = (incident && phase < AGREED ? incident.before : sample).nodes[name],
+      dead = !isReplay && !incident && member.state === "dead";
     const state = dead || phase >= AGREED
       ? "gone"
       : phase === SILENT || !node
@@ -76,50 +94,53 @@ function lanes({ sample, stories, again }) {
       member,
       state,
       node: state === "gone" ? null : node,
-      disk: disk(name, all, story),
-      flows: again ? [] : live.rates.flows,
+      disk: diskRows(name, all, incident),
+      flows: isReplay ? [] : live.rates.flows,
     };
   }).sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
 }
 
-function lane({ name, member, state, node, disk, flows }, scale) {
+function laneRow({ name, member, state, node, disk, flows }, scale) {
   const since = state === "gone" && member.state === "dead" &&
-    ` for ${seconds(Math.max(0, Math.floor((now() - Date.parse(member.since)) / 1000)))}`;
+    ` for ${formatDuration(Math.max(0, Math.floor((now() - Date.parse(member.since)) / 1000)))}`;
   const count = node?.slots ?? member.slots ?? 0,
     owners = Object.entries(node?.running ?? {}).sort(([a], [b]) => (b === name) - (a === name)),
     many = count > 16;
   const tasks = owners.flatMap(([owner, n]) => Array(Math.min(n, 16)).fill(owner)),
     others = owners.filter(([owner]) => owner !== name).map(([owner, n]) => `, ${n} stolen from ${owner}`);
-  const given = flows.filter((f) => f.to === name && f.from !== name && f.rate >= 0.5).sort((a, b) => b.rate - a.rate)
+  const inflows = flows.filter((f) => f.to === name && f.from !== name && f.rate >= 0.5).sort((a, b) => b.rate - a.rate)
     .slice(0, 2);
   return h(
     `div.lane.${state}`,
     { key: name, role: "row" },
     h(
-      "div.who",
+      "div.node-name",
       { role: "rowheader" },
-      to(["nodes", name], name),
+      routeLink(["nodes", name], name),
       h(
-        "div.how",
-        h("i.lamp", hide),
-        h("span", words[state], since),
+        "div.node-status",
+        h("i.lamp", ariaHidden),
+        h("span", stateLabels[state], since),
         h("span.place", !since && member.http.replace(/^.*:/, ":")),
       ),
     ),
     h(
       "div",
       { role: "cell" },
-      h("span.hidden", node ? [`${running(node)} of ${plural(count, "slot")} busy`, others] : "Slot usage unknown"),
+      h(
+        "span.hidden",
+        node ? [`${runningCount(node)} of ${plural(count, "slot")} busy`, others] : "Slot usage unknown",
+      ),
       h(
         many ? "div.squares.many" : "div.squares",
-        { ...hide, style: many ? { "--busy": `${node ? running(node) / count * 100 : 0}%` } : {} },
+        { ...ariaHidden, style: many ? { "--busy": `${node ? runningCount(node) / count * 100 : 0}%` } : {} },
         !many &&
           Array.from(
             { length: count },
-            (_, i) => h(`i.slot.${tasks[i] ? "busy" : "free"}`, tasks[i] && tasks[i] !== name && short(tasks[i])),
+            (_, i) => h(`i.slot.${tasks[i] ? "busy" : "free"}`, tasks[i] && tasks[i] !== name && shortName(tasks[i])),
           ),
       ),
-      h("div.flow", given.map((f) => `+${number(f.rate)}/s from ${f.from}`).join(", ")),
+      h("div.flow", inflows.map((f) => `+${formatNumber(f.rate)}/s from ${f.from}`).join(", ")),
     ),
     h(
       "div.ledgers",
@@ -127,38 +148,38 @@ function lane({ name, member, state, node, disk, flows }, scale) {
       disk.map((r) =>
         h(
           "div",
-          { key: r.of, class: `ledger ${r.kind}` },
-          r.open > 0 && h("i.bar", { ...hide, style: { "--part": r.open / scale } }),
-          h("span.label", h("b", r.kind !== "ghost" && number(r.open)), " ", h("span", r.words)),
+          { key: r.owner, class: `ledger ${r.kind}` },
+          r.open > 0 && h("i.bar", { ...ariaHidden, style: { "--part": r.open / scale } }),
+          h("span.label", h("b", r.kind !== "ghost" && formatNumber(r.open)), " ", h("span", r.text)),
         )
       ),
     ),
   );
 }
 
-// One length for all bars: it grows at once, and shrinks only when little of it is used.
-function measure(items, scale) {
-  const most = Math.max(10, ...items.flatMap((i) => i.disk.map((d) => d.open))),
-    power = 10 ** Math.floor(Math.log10(most));
-  return most <= scale && most > scale / 5
+// Returns the common scale of all bars. It grows immediately, and shrinks only when less than a fifth of it is used.
+function barScale(items, scale) {
+  const max = Math.max(10, ...items.flatMap((i) => i.disk.map((d) => d.open))),
+    power = 10 ** Math.floor(Math.log10(max));
+  return max <= scale && max > scale / 5
     ? scale
-    : [1, 1.5, 2, 3, 4, 5, 6, 8, 10].map((n) => n * power).find((n) => n >= most);
+    : [1, 1.5, 2, 3, 4, 5, 6, 8, 10].map((n) => n * power).find((n) => n >= max);
 }
 
-// Of more than 40 nodes, those with trouble and the ten with most tasks are shown.
-function chosen(items) {
+// With more than 40 nodes, shows only the unhealthy nodes and the ten with the most tasks.
+function visibleLanes(items) {
   const busy = items.length > 40
     ? items.toSorted((a, b) => (b.node?.open ?? 0) - (a.node?.open ?? 0)).slice(0, 10)
     : items;
   return items.filter((i) => busy.includes(i) || i.state !== "alive");
 }
 
-export function replicas() {
+export function replicaDiagram() {
   const body = h("div.lanes", { role: "rowgroup" }),
-    flight = h("div.flight", hide),
+    flight = h("div.flight", ariaHidden),
     title = h("span"),
     rest = h("span");
-  const sign = (kind, mark, words) => h("span", h(`i.${kind}`, hide, mark), words);
+  const legendItem = (kind, mark, text) => h("span", h(`i.${kind}`, ariaHidden, mark), text);
   const element = h(
     "section.card.stage",
     h(
@@ -174,44 +195,47 @@ export function replicas() {
     flight,
     h(
       "p.legend",
-      sign("slot.busy", "", "Busy slot"),
-      sign("slot.busy", "2", "Running a task stolen from node 2"),
-      sign("bar.own", "", "Owned tasks"),
-      sign("bar", "", "Replicas of other nodes' tasks"),
+      legendItem("slot.busy", "", "Busy slot"),
+      legendItem("slot.busy", "2", "Running a task stolen from node 2"),
+      legendItem("bar.own", "", "Owned tasks"),
+      legendItem("bar", "", "Replicas of other nodes' tasks"),
       rest,
     ),
   );
   let scale = 10;
   function draw() {
     if (!live.sample || !live.cluster) return;
-    const now = scene(), all = lanes(now), items = chosen(all);
-    scale = measure(items, scale);
-    show(
+    const scene = currentScene(), all = laneModels(scene), items = visibleLanes(all);
+    scale = barScale(items, scale);
+    render(
       title,
-      now.again ? `Unfinished tasks on disk (replay of ${minute(now.sample.at)})` : "Unfinished tasks on disk",
+      scene.isReplay
+        ? `Unfinished tasks on disk (replay of ${formatTime(scene.sample.at)})`
+        : "Unfinished tasks on disk",
     );
-    show(rest, all.length > items.length && `${plural(all.length - items.length, "healthy node")} not shown`);
+    render(rest, all.length > items.length && `${plural(all.length - items.length, "healthy node")} not shown`);
     element.classList.toggle("compact", items.length > 12);
-    show(body, items.map((item) => lane(item, scale)));
+    render(body, items.map((item) => laneRow(item, scale)));
   }
   on("change", draw);
-  on("story", draw);
+  on("incident", draw);
   on("sample", (event) => {
-    if (!scene().again) dots(body, flight, event);
+    if (!currentScene().isReplay) animateFlows(body, flight, event);
   });
   draw();
   return element;
 }
 
-let before = new Map();
+let previousFlows = new Map();
 
-// Dots go from the owner of tasks to the node that runs them: one for each pair and sample, 12 a second in all.
-function dots(body, layer, { flows }) {
-  const last = before,
+// Animates dots from the owner of tasks to the node that runs them: one per pair of nodes and sample, and at most 12
+// per second.
+function animateFlows(body, layer, { flows }) {
+  const last = previousFlows,
     base = layer.getBoundingClientRect(),
     lane = (name) => [...body.children].find((l) => l.key === name);
-  before = new Map(flows.map(([from, to, n]) => [`${from}>${to}`, n]));
-  if (calm.matches || live.paused || document.hidden) return;
+  previousFlows = new Map(flows.map(([from, to, n]) => [`${from}>${to}`, n]));
+  if (reducedMotion.matches || live.paused || document.hidden) return;
   for (
     const [from, to] of flows.filter(([from, to, n]) =>
       from !== to && n > last.get(`${from}>${to}`) && lane(from) && lane(to)

@@ -1,32 +1,32 @@
 // The Schedules view, with a dialog for creating and editing schedules.
 
 import {
-  all,
-  alone,
   button,
-  col,
+  clientPagedSource,
+  column,
+  createList,
   dialog,
-  dim,
-  exact,
+  fetchAll,
   field,
+  formatDuration,
+  formatTimestamp,
+  formValues,
   get,
   h,
   jsonField,
-  label,
-  link,
-  list,
+  mountListView,
+  mutedText,
+  nameLabel,
   Problem,
-  seconds,
+  relativeTime,
+  routeLink,
+  routeURL,
   send,
-  shell,
+  shellCommand,
   taskTemplate,
-  time,
-  to,
   toast,
-  values,
-  whole,
-} from "./kit.js";
-import { submit } from "./submit.js";
+} from "./common.js";
+import { openSubmitDialog } from "./submit.js";
 
 // Every field of a schedule that a PUT request takes. PUT replaces the schedule, so an omitted field would be reset.
 function definition({ cron, time_zone, interval, overlap, catch_up, jitter, paused, task }) {
@@ -37,7 +37,7 @@ function definition({ cron, time_zone, interval, overlap, catch_up, jitter, paus
 }
 
 const put = (name, body) => send("PUT", ["schedules", name], body);
-const confirm = (action, before) => {
+const offerUndo = (action, before) => {
   toast(`${action} schedule ${before.name}`, "Undo", () => put(before.name, definition(before)));
 };
 
@@ -45,12 +45,12 @@ const confirm = (action, before) => {
 async function update(name, action, change) {
   const before = await get(["schedules", name]);
   await put(name, change(definition(before)));
-  confirm(action, before);
+  offerUndo(action, before);
 }
 
 async function create(name, body) {
   if (!name) throw new Problem({ title: "Missing name", detail: "enter a name for the schedule" });
-  if ((await all("schedules")).some((schedule) => schedule.name === name)) {
+  if ((await fetchAll("schedules")).some((schedule) => schedule.name === name)) {
     throw new Problem({
       title: "Name already in use",
       detail: `schedule ${name} exists; edit it, or choose another name`,
@@ -73,7 +73,7 @@ const defaults = {
 // Text that is not a number is sent as it is, so that the server reports it.
 const numeric = (text) => text === "" ? undefined : Number.isFinite(Number(text)) ? Number(text) : text;
 
-function editor(existing) {
+function openEditor(existing) {
   const schedule = existing ?? defaults, { task } = schedule, payload = jsonField("Payload", task.payload);
   const cronFields = [
     field("Cron expression", { name: "cron", value: schedule.cron, placeholder: "0 9 * * 1-5" }),
@@ -115,12 +115,12 @@ function editor(existing) {
   );
 
   function showTrigger() {
-    intervalField.hidden = values(form).trigger === "cron";
+    intervalField.hidden = formValues(form).trigger === "cron";
     for (const element of cronFields) element.hidden = !intervalField.hidden;
   }
 
   function edited(current) {
-    const entered = values(form), isCron = entered.trigger === "cron";
+    const entered = formValues(form), isCron = entered.trigger === "cron";
     return {
       ...current,
       cron: isCron ? entered.cron : undefined,
@@ -140,7 +140,7 @@ function editor(existing) {
   }
 
   showTrigger();
-  const run = () => existing ? update(existing.name, "Saved", edited) : create(values(form).name, edited({}));
+  const run = () => existing ? update(existing.name, "Saved", edited) : create(formValues(form).name, edited({}));
   dialog({
     title: existing ? `Edit schedule ${existing.name}` : "New schedule",
     wide: true,
@@ -153,9 +153,9 @@ const outcomes = { left_out: "skipped because of overlap" };
 const recentRuns = (schedule) =>
   schedule.recent.slice(0, 12).reverse().map((run) =>
     h("a", {
-      href: run.task_id && link(["tasks", run.task_id]),
+      href: run.task_id && routeURL(["tasks", run.task_id]),
       class: run.outcome,
-      title: `${exact(run.time)}: ${outcomes[run.outcome] ?? run.outcome}`,
+      title: `${formatTimestamp(run.time)}: ${outcomes[run.outcome] ?? run.outcome}`,
     })
   );
 
@@ -163,57 +163,59 @@ function rowButtons(app, schedule) {
   const { name, paused, task } = schedule,
     admin = (text, click) => button(text, click, "small needs-admin", `${text} ${name}`);
   return [
-    admin("Edit", async () => editor(await get(["schedules", name]))),
+    admin("Edit", async () => openEditor(await get(["schedules", name]))),
     admin(
       paused ? "Resume" : "Pause",
       () => update(name, paused ? "Resumed" : "Paused", (current) => ({ ...current, paused: !paused })),
     ),
-    button("Run now", () => submit(app, task, `Run ${name} now`), "small needs-submit", `Run ${name} now`),
-    admin("Delete", () => send("DELETE", ["schedules", name]).then(() => confirm("Deleted", schedule))),
+    button("Run now", () => openSubmitDialog(app, task, `Run ${name} now`), "small needs-submit", `Run ${name} now`),
+    admin("Delete", () => send("DELETE", ["schedules", name]).then(() => offerUndo("Deleted", schedule))),
   ];
 }
 
 export default {
   name: "schedules",
-  also: ["plans"],
+  aliases: ["plans"],
   title: "Schedules",
   key: "sp",
-  open: (main, route, app) =>
-    alone(
+  open: (main, _route, app) =>
+    mountListView(
       main,
       "Schedules",
-      list(app, {
+      createList(app, {
         page: "schedules",
         noun: "schedule",
         fields: [["text", "Search by name or task type"]],
-        commands: button("New schedule", () => editor(), "primary needs-admin"),
-        source: whole((ask) => all("schedules", ask), { words: (s) => [s.name, s.task.task_type] }),
+        commands: button("New schedule", () => openEditor(), "primary needs-admin"),
+        source: clientPagedSource((fetchJSON) => fetchAll("schedules", fetchJSON), {
+          searchText: (s) => [s.name, s.task.task_type],
+        }),
         empty: () => [
           h("h2", "No schedules yet"),
           h("p", "A schedule submits a task on a cron expression or at a fixed interval:"),
-          shell("apus schedules set tick --every 1m noop"),
+          shellCommand("apus schedules set tick --every 1m noop"),
         ],
         columns: [
-          col(
+          column(
             "main",
             "Schedule",
             (s) => [
-              to("tasks", label(s.name), { schedule: s.name }),
+              routeLink("tasks", nameLabel(s.name), { schedule: s.name }),
               s.paused ? h("span.badge", "Paused") : s.problem && h("span.badge.bad", { title: s.problem }, "Late"),
             ],
             null,
             (s) => s.name,
           ),
-          col(
+          column(
             "when",
             "Trigger",
-            (s) => s.cron ? [h("code", s.cron), dim(` ${s.time_zone}`)] : `Every ${seconds(s.interval)}`,
+            (s) => s.cron ? [h("code", s.cron), mutedText(` ${s.time_zone}`)] : `Every ${formatDuration(s.interval)}`,
           ),
-          col("next", "Next run", (s) => time(s.next[0]), "Next run", (s) => s.next[0]),
-          col("wide", "Task type", (s) => label(s.task.task_type)),
-          col("less", "Queue", (s) => label(s.task.queue)),
-          col("fired less", "Recent runs", recentRuns),
-          col("acts", "", (s) => rowButtons(app, s)),
+          column("next", "Next run", (s) => relativeTime(s.next[0]), "Next run", (s) => s.next[0]),
+          column("wide", "Task type", (s) => nameLabel(s.task.task_type)),
+          column("less", "Queue", (s) => nameLabel(s.task.queue)),
+          column("fired less", "Recent runs", recentRuns),
+          column("row-actions", "", (s) => rowButtons(app, s)),
         ],
       }),
     ),

@@ -1,165 +1,173 @@
-// The connection to one node, and the way to another when that one is gone.
+// The event stream connection to one node, with failover to the other nodes.
 
-import { bearer, get, home, near, pass, server } from "./api.js";
-import { emit, live, receive, remember } from "./state.js";
+import { auth, authHeaders, get, homeURL, isReachable, server } from "./api.js";
+import { backfillHistory, emit, handleEvent, live } from "./state.js";
 
-const NEXT = 150, SILENCE = 2500, HIDDEN = 30000, FIRST_PAUSE = 250, LONGEST_PAUSE = 4000;
+const STAGGER_MS = 150,
+  SILENCE_TIMEOUT_MS = 2500,
+  HIDDEN_TIMEOUT_MS = 30000,
+  INITIAL_BACKOFF_MS = 250,
+  MAX_BACKOFF_MS = 4000;
 
-let current = null; // the connection that is listened to
-let tries = []; // those that have not said hello
-let places = null; // what is still to be tried; null: nobody is looked for
-let known = new Set(); // the first members: the page's policy allows no others
-let origin = null; // the name of the page's own node
-let last = null,
+let current = null; // The active connection.
+let connecting = []; // Connections that have not received `hello` yet.
+let candidates = null; // The URLs left to try, or null if not reconnecting.
+let allowedURLs = new Set(); // The initial members. The content security policy allows no other hosts.
+let originNode = null; // The name of the node that served the page.
+let lastEventID = null,
   interval = 0,
-  blocked = 0,
+  webSocketFailures = 0,
   timer = 0,
-  pause = FIRST_PAUSE,
-  watched = 0,
-  awake = 0,
-  back = 0,
-  patience = 2000,
-  hidden = 0;
+  backoff = INITIAL_BACKOFF_MS,
+  lastCheckAt = 0,
+  awakeSince = 0,
+  nextReturnAt = 0,
+  returnDelay = 2000,
+  hiddenTimer = 0;
 
-// An event stream with a token: `EventSource` sends no header.
-function reader(address) {
-  const end = new AbortController(), link = { close: () => end.abort() };
+// Reads server-sent events with `fetch`, because `EventSource` cannot send an Authorization header.
+function openEventStream(address) {
+  const controller = new AbortController(), connection = { close: () => controller.abort() };
   (async () => {
-    const response = await fetch(address, { headers: bearer(), signal: end.signal });
+    const response = await fetch(address, { headers: authHeaders(), signal: controller.signal });
     if (!response.ok) return;
     const texts = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = "", piece; !(piece = await texts.read()).done;) {
       const lines = (rest + piece.value).split("\n");
       rest = lines.pop();
-      for (const line of lines) if (line.startsWith("data:")) link.onmessage({ data: line.slice(5) });
+      for (const line of lines) if (line.startsWith("data:")) connection.onmessage({ data: line.slice(5) });
     }
-  })().catch(() => {}).then(() => end.signal.aborted || link.onclose());
-  return link;
+  })().catch(() => {}).then(() => controller.signal.aborted || connection.onclose());
+  return connection;
 }
 
-// Tries the node at `base`. The first one to say hello is listened to.
-function attempt(base) {
-  if (pass.locked) return;
-  const address = new URL(`${base}/api/events`), streams = blocked > 1;
-  if (last) address.searchParams.set("after", last);
-  // Browsers allow six event streams to a host, and many WebSockets, which a proxy may refuse.
-  if (!streams) address.protocol = address.protocol.replace("http", "ws");
-  // A WebSocket takes no header either, but a list of protocols.
-  const link = streams
-    ? reader(address)
-    : new WebSocket(address, pass.token ? ["apus", `apus.token.${pass.token}`] : []);
-  link.onmessage = ({ data }) => {
+// Opens a connection to the node at `base`. The first connection to receive `hello` becomes the active one.
+function connect(base) {
+  if (auth.locked) return;
+  const address = new URL(`${base}/api/events`), usesEventStream = webSocketFailures > 1;
+  if (lastEventID) address.searchParams.set("after", lastEventID);
+  // WebSockets are preferred, because browsers allow only six event streams per host. A proxy may reject them, though.
+  if (!usesEventStream) address.protocol = address.protocol.replace("http", "ws");
+  // A WebSocket cannot send headers either, so the token is passed as a subprotocol.
+  const connection = usesEventStream
+    ? openEventStream(address)
+    : new WebSocket(address, auth.token ? ["apus", `apus.token.${auth.token}`] : []);
+  connection.onmessage = ({ data }) => {
     const event = JSON.parse(data);
-    if (event.type === "hello" && tries.includes(link)) choose(link, base, event);
-    if (link !== current) return;
-    last = event.id;
-    receive(event);
-    if (event.type === "bye") seek(event.try);
-    else if (places) stop();
+    if (event.type === "hello" && connecting.includes(connection)) activate(connection, base, event);
+    if (connection !== current) return;
+    lastEventID = event.id;
+    handleEvent(event);
+    if (event.type === "bye") reconnect(event.try);
+    else if (candidates) stopConnecting();
   };
-  link.onclose = link.onerror = () => ended(link, base);
-  tries.push(link);
+  connection.onclose = connection.onerror = () => handleClose(connection, base);
+  connecting.push(connection);
 }
 
-function choose(link, base, hello) {
-  const was = server.name, before = current;
-  current = link;
-  tries.splice(tries.indexOf(link), 1);
-  stop();
+function activate(connection, base, hello) {
+  const previousNode = server.name, before = current;
+  current = connection;
+  connecting.splice(connecting.indexOf(connection), 1);
+  stopConnecting();
   before?.close();
   interval = hello.interval * 1000;
-  origin ??= hello.node;
-  if (!known.size) known = new Set(hello.members.map((m) => m.http).filter(near));
+  originNode ??= hello.node;
+  if (!allowedURLs.size) allowedURLs = new Set(hello.members.map((m) => m.http).filter(isReachable));
   Object.assign(server, { base, name: hello.node });
-  if (was && was !== hello.node) {
-    server.left.abort();
-    server.left = new AbortController();
-    back = Math.max(back, performance.now() + patience);
-    emit("moved", { from: was, to: hello.node, gone: base !== home, at: performance.now() });
+  if (previousNode && previousNode !== hello.node) {
+    server.disconnect.abort();
+    server.disconnect = new AbortController();
+    nextReturnAt = Math.max(nextReturnAt, performance.now() + returnDelay);
+    emit("moved", { from: previousNode, to: hello.node, gone: base !== homeURL, at: performance.now() });
   }
-  if (!hello.resumed) get("/api/history").then(remember, () => {});
+  if (!hello.resumed) get("/api/history").then(backfillHistory, () => {});
 }
 
-async function ended(link, base) {
-  const early = tries.includes(link);
-  tries = tries.filter((other) => other !== link);
-  link.close();
-  if (link === current) {
+async function handleClose(connection, base) {
+  const wasConnecting = connecting.includes(connection);
+  connecting = connecting.filter((other) => other !== connection);
+  connection.close();
+  if (connection === current) {
     current = null;
-    seek();
-  } else if (early) {
-    if (places?.length) next();
-    // Neither kind of stream tells why it was refused.
-    const answer = await fetch(`${base}/health`, { headers: bearer() }).catch(() => {});
-    if (answer?.status === 401) return get("/api/whoami").catch(() => {});
-    // Twice no WebSocket, though the node answers: event streams then.
-    if (answer && blocked < 2 && ++blocked === 2) next();
+    reconnect();
+  } else if (wasConnecting) {
+    if (candidates?.length) tryNextCandidate();
+    // Neither transport exposes why a connection was rejected.
+    const response = await fetch(`${base}/health`, { headers: authHeaders() }).catch(() => {});
+    if (response?.status === 401) return get("/api/whoami").catch(() => {});
+    // Fall back to server-sent events after two WebSocket failures on a node that responds to HTTP.
+    if (response && webSocketFailures < 2 && ++webSocketFailures === 2) tryNextCandidate();
   }
 }
 
-// The page's own address comes first: a load balancer has another node there. If silent, it comes last.
-function seek(first = []) {
-  if (places) return;
+// Starts connecting to other nodes. The page's own address comes first, because a load balancer may have another node
+// behind it. If the active connection is open but silent, that address comes last.
+function reconnect(first = []) {
+  if (candidates) return;
   const others = live.members.map((m) => ({ http: m.http, order: Math.random() + (m.ready ? 0 : 1) })).sort((a, b) =>
     a.order - b.order
   );
-  const all = [...first, ...current ? [] : [home], ...others.map((m) => m.http), home];
-  places = [...new Set(all)].filter((http) => http === home || known.has(http));
-  next();
+  const all = [...first, ...current ? [] : [homeURL], ...others.map((m) => m.http), homeURL];
+  candidates = [...new Set(all)].filter((http) => http === homeURL || allowedURLs.has(http));
+  tryNextCandidate();
 }
 
-function next() {
+function tryNextCandidate() {
   clearTimeout(timer);
-  if (places?.length) {
-    attempt(places.shift());
-    timer = setTimeout(next, NEXT);
+  if (candidates?.length) {
+    connect(candidates.shift());
+    timer = setTimeout(tryNextCandidate, STAGGER_MS);
     return;
   }
   timer = setTimeout(() => {
-    // A member that came later cannot be asked from here, but gone to.
-    const late = !current && known.size && live.members.find((m) => m.ready && !known.has(m.http));
-    if (late) return location.assign(`${late.http}/${location.hash}`);
-    for (const link of tries.splice(0, tries.length - 8)) link.close();
-    places = null;
-    seek();
-  }, pause * (0.5 + Math.random()));
-  pause = Math.min(2 * pause, LONGEST_PAUSE);
+    // The content security policy blocks members that joined later, so navigate to such a member instead.
+    const newMember = !current && allowedURLs.size && live.members.find((m) => m.ready && !allowedURLs.has(m.http));
+    if (newMember) return location.assign(`${newMember.http}/${location.hash}`);
+    for (const connection of connecting.splice(0, connecting.length - 8)) connection.close();
+    candidates = null;
+    reconnect();
+  }, backoff * (0.5 + Math.random()));
+  backoff = Math.min(2 * backoff, MAX_BACKOFF_MS);
 }
 
-function stop() {
+function stopConnecting() {
   clearTimeout(timer);
-  for (const link of tries.splice(0)) link.close();
-  [places, pause] = [null, FIRST_PAUSE];
+  for (const connection of connecting.splice(0)) connection.close();
+  [candidates, backoff] = [null, INITIAL_BACKOFF_MS];
 }
 
-// Leaves a silent node, unless the page itself slept, and goes home once its own node is back.
-function watch() {
+// Fails over from a silent node, unless the page itself was suspended. Returns to the original node once that has
+// recovered.
+function checkConnection() {
   const time = performance.now();
-  if (time - watched > 1000) awake = time;
-  watched = time;
-  if (current && time - Math.max(live.heard, awake) > Math.max(SILENCE, 4 * interval)) seek();
-  else if (
-    current && server.base !== home && !places && time > back && live.members.find((m) => m.name === origin)?.ready
+  if (time - lastCheckAt > 1000) awakeSince = time;
+  lastCheckAt = time;
+  if (current && time - Math.max(live.lastEventAt, awakeSince) > Math.max(SILENCE_TIMEOUT_MS, 4 * interval)) {
+    reconnect();
+  } else if (
+    current && server.base !== homeURL && !candidates && time > nextReturnAt &&
+    live.members.find((m) => m.name === originNode)?.ready
   ) {
-    back = time + (patience *= 2);
-    attempt(home);
+    nextReturnAt = time + (returnDelay *= 2);
+    connect(homeURL);
   }
-  emit("age");
+  emit("tick");
 }
 
-export function start() {
-  seek();
-  setInterval(watch, 250);
-  // A page that nobody sees gives its connection back.
+export function startEventStream() {
+  reconnect();
+  setInterval(checkConnection, 250);
+  // A hidden page releases its connection.
   document.addEventListener("visibilitychange", () => {
-    clearTimeout(hidden);
+    clearTimeout(hiddenTimer);
     if (document.hidden) {
-      hidden = setTimeout(() => {
-        const link = current;
+      hiddenTimer = setTimeout(() => {
+        const connection = current;
         current = null;
-        link?.close();
-        stop();
-      }, HIDDEN);
-    } else if (!current) seek();
+        connection?.close();
+        stopConnecting();
+      }, HIDDEN_TIMEOUT_MS);
+    } else if (!current) reconnect();
   });
 }

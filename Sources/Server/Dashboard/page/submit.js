@@ -1,29 +1,29 @@
-// A dialog that submits a task, and shows the line for a shell that does the same.
+// The dialog for submitting a task, with the equivalent curl command.
 
 import {
   clock,
-  curl,
+  curlCommand,
   dialog,
   field,
+  formValues,
   fromInput,
   h,
-  home,
+  homeURL,
   indent,
   jsonField,
+  render,
+  routeLink,
   send,
-  shell,
-  show,
+  shellCommand,
   stringify,
-  to,
   toast,
-  values,
-} from "./kit.js";
+} from "./common.js";
 
 const examples = {
   sleep: { seconds: 2 },
   echo: { order: 7 },
   fail: { message: "no such account" },
-  http: { url: `${home}/health` },
+  http: { url: `${homeURL}/health` },
 };
 const priorities = Array.from(
   { length: 10 },
@@ -32,7 +32,7 @@ const priorities = Array.from(
 const times = [["", "Now"], ["60", "In 1 minute"], ["3600", "In 1 hour"], ["at", "At a specific time"]];
 
 // `task` provides the initial values. Its payload is JSON text.
-export function submit(app, task = {}, title = task.task_type ? "Duplicate task" : "New task") {
+export function openSubmitDialog(app, task = {}, title = task.task_type ? "Duplicate task" : "New task") {
   let hasOwnPayload = Boolean(task.task_type);
   const payload = jsonField("Payload", hasOwnPayload ? task.payload : stringify(examples.sleep), {
     name: "payload",
@@ -56,7 +56,7 @@ export function submit(app, task = {}, title = task.task_type ? "Duplicate task"
   );
 
   function body() {
-    const { type, queue, priority, when, at } = values(form), json = payload.read();
+    const { type, queue, priority, when, at } = formValues(form), json = payload.read();
     return {
       task_type: type,
       ...(json.text === "null" ? {} : { payload: json }),
@@ -73,11 +73,11 @@ export function submit(app, task = {}, title = task.task_type ? "Duplicate task"
     if (name === "type" && !hasOwnPayload && Object.hasOwn(examples, event.target.value)) {
       payload.input.value = indent(stringify(examples[event.target.value]));
     }
-    at.hidden = values(form).when !== "at";
+    at.hidden = formValues(form).when !== "at";
     try {
-      show(line, shell(curl(stringify(body()))));
+      render(line, shellCommand(curlCommand(stringify(body()))));
     } catch (error) {
-      show(line, h("p.alarm", error.message));
+      render(line, h("p.alarm", error.message));
     }
   }
   draw();
@@ -91,7 +91,7 @@ export function submit(app, task = {}, title = task.task_type ? "Duplicate task"
       kind: "primary",
       run: async () => {
         const { id, node, task_type: type } = await send("POST", "/api/tasks", body());
-        toast([`Submitted task ${type} to ${node}. `, to(["tasks", id], "View task")]);
+        toast([`Submitted task ${type} to ${node}. `, routeLink(["tasks", id], "View task")]);
       },
     }],
   });

@@ -2,58 +2,60 @@
 
 import * as act from "./actions.js";
 import {
-  ago,
-  all,
-  alone,
   button,
-  can,
-  cause,
-  changed,
-  col,
-  curl,
-  dim,
+  column,
+  createList,
+  curlCommand,
+  errorSummary,
+  fetchAll,
+  formatElapsed,
+  formatNumber,
+  formatPercent,
+  formatRelative,
+  formatShortDate,
   h,
-  label,
-  lasted,
-  list,
-  moment,
-  number,
-  paged,
-  percent,
-  reasons,
-  repeat,
-  shell,
-  state,
+  mountListView,
+  mutedText,
+  nameLabel,
+  poll,
+  relativeTime,
+  routeLink,
+  serverPagedSource,
+  shellCommand,
+  statusLabel,
+  statusText,
   sum,
-  time,
+  supports,
   timeRange,
-  to,
-  waiting,
-  word,
-} from "./kit.js";
+  waitingByReason,
+  waitReasons,
+  withChanges,
+} from "./common.js";
 import { awaitsApproval, displayStatus, signalButton, signalName } from "./approvals.js";
 import { taskPanel } from "./task.js";
 
-const WAITS = "pending,scheduled,blocked", ENDS = ["completed", "failed", "cancelled", "expired"];
+const WAITING_STATUSES = "pending,scheduled,blocked", FINAL_STATUSES = ["completed", "failed", "cancelled", "expired"];
 
 // The time filter as a range of submission times, under the parameter names that every release accepts.
-export function submitted(query) {
+export function submissionRange(query) {
   const { since, until } = timeRange(query);
   return { created_after: since, created_before: until };
 }
 
-// What lists of tasks have in common. Rows of the register are `past`: they do not change, and nothing can be done with them.
-export const ofTasks = (app) => ({ noun: "task", id: (task) => task.id, panel: (id) => taskPanel(app, id) });
-export const again = () => can("search") && ((ask, ids) => ask("/api/tasks", { ids: String(ids), limit: 100 }));
-export const named = (page) =>
-  col(
+// Options that all task lists share. Rows from the task archive are marked `isArchived`; they never change and have no
+// actions.
+export const taskListOptions = (app) => ({ noun: "task", id: (task) => task.id, panel: (id) => taskPanel(app, id) });
+export const taskLookup = () =>
+  supports("search") && ((fetchJSON, ids) => fetchJSON("/api/tasks", { ids: String(ids), limit: 100 }));
+export const taskTypeColumn = (page) =>
+  column(
     "main",
     "Task type",
     (
       task,
       query,
     ) => [
-      to([page, task.id], label(task.task_type), query),
+      routeLink([page, task.id], nameLabel(task.task_type), query),
       h("span.remark", Object.entries(task.metadata).map((pair) => pair.join("=")).join("  ")),
     ],
   );
@@ -62,7 +64,9 @@ function blockedDetails(task) {
   const dependencies = task.parents?.filter((parent) => !parent.status).length;
   if (signalName(task)) return `Waiting for signal ${signalName(task)}`;
   if (awaitsApproval(task)) return "Waiting to be approved or rejected";
-  if (dependencies) return `Waiting for ${number(dependencies)} ${dependencies === 1 ? "dependency" : "dependencies"}`;
+  if (dependencies) {
+    return `Waiting for ${formatNumber(dependencies)} ${dependencies === 1 ? "dependency" : "dependencies"}`;
+  }
   if (task.after_group) return `Waiting for group ${task.after_group}`;
   return task.ordering_key
     ? `Waiting for an earlier task with ordering key ${task.ordering_key}`
@@ -77,37 +81,45 @@ const waitDetails = {
   moving: "Being transferred to another node",
 };
 
-function details(task) {
+function describeStatus(task) {
   const { status, error, progress, attempt, started_at: start, finished_at: end, run_at: due } = task,
-    ran = start && lasted(start, end);
+    ran = start && formatElapsed(start, end);
   const worker = task.worker ? ` on ${task.worker}` : "";
   if (status === "processing") {
     return `${ran ? `Running for ${ran}` : "Starting"}${worker}${
-      progress ? `, ${percent(progress.fraction)} ${progress.note ?? ""}` : ""
+      progress ? `, ${formatPercent(progress.fraction)} ${progress.note ?? ""}` : ""
     }`;
   }
   if (status === "completed") return ran ? `Took ${ran}${worker}${attempt > 1 ? ` (attempt ${attempt})` : ""}` : "";
-  if (!act.waits(task)) return error ? cause(error) : "";
+  if (!act.isWaiting(task)) return error ? errorSummary(error) : "";
   if (waitDetails[task.waiting]) return waitDetails[task.waiting];
   if (status === "blocked") return blockedDetails(task);
   if (status === "pending") return "Waiting for a free slot";
-  const when = due ? ago(due) : "later";
-  return error ? `Attempt ${attempt + 1} ${when}, after ${cause(error)}` : `Starts ${when}`;
+  const when = due ? formatRelative(due) : "later";
+  return error ? `Attempt ${attempt + 1} ${when}, after ${errorSummary(error)}` : `Starts ${when}`;
 }
 
-export const standing = col("", "Status", (task) => task.gone ? dim("Removed") : state(displayStatus(task)));
-export const says = col("says", "Details", (task) => h("span", { title: details(task) }, details(task)));
-export const tools = (tasks) => [
-  ["Retry", tasks.filter(act.again), act.retry],
-  ["Change priority", tasks.filter(act.waits), act.priority],
-  ["Cancel", tasks.filter(act.open), act.cancel],
+export const statusColumn = column(
+  "",
+  "Status",
+  (task) => task.gone ? mutedText("Removed") : statusLabel(displayStatus(task)),
+);
+export const detailsColumn = column(
+  "detail",
+  "Details",
+  (task) => h("span", { title: describeStatus(task) }, describeStatus(task)),
+);
+export const selectionActions = (tasks) => [
+  ["Retry", tasks.filter(act.isRetryable), act.retry],
+  ["Change priority", tasks.filter(act.isWaiting), act.changePriority],
+  ["Cancel", tasks.filter(act.isUnfinished), act.cancel],
 ];
-export const keys = { r: (task) => act.again(task) && act.retry([task]) };
-export const fits = (task, query) =>
+export const taskShortcuts = { r: (task) => act.isRetryable(task) && act.retry([task]) };
+export const matchesFilter = (task, query) =>
   (query.get("status")?.includes(task.status) ?? true) && (query.get("waiting") ?? task.waiting) === task.waiting &&
   (!query.has("awaiting_approval") || awaitsApproval(task));
 
-function filter(query) {
+function taskFilter(query) {
   const { status, waiting, awaiting_approval, queue, type, schedule, workflow, group, text, meta = "" } = Object
       .fromEntries(query),
     [key, ...value] = meta.split("=");
@@ -120,9 +132,9 @@ function filter(query) {
     schedule,
     workflow,
     group,
-    ...submitted(query),
+    ...submissionRange(query),
     [`metadata.${key}`]: value.join("="),
-    ...can("search")
+    ...supports("search")
       ? { task_type: type, text, in: text && query.get("in") === "payload" && "payload" }
       : { task_type: type ?? text },
   };
@@ -130,29 +142,29 @@ function filter(query) {
 
 const inArchive = (query) => query.get("in") === "archive";
 
-async function searchArchive(ask, query, more) {
-  const { waiting, awaiting_approval, schedule, workflow, group, created_after, created_before, in: place, ...rest } =
-    filter(query);
-  const answer = await ask("/api/archive", { ...rest, ...timeRange(query), ...more });
-  return { ...answer, tasks: answer.tasks.map((task) => ({ ...task, past: true })) };
+async function searchArchive(fetchJSON, query, more) {
+  const { waiting, awaiting_approval, schedule, workflow, group, created_after, created_before, in: scope, ...rest } =
+    taskFilter(query);
+  const response = await fetchJSON("/api/archive", { ...rest, ...timeRange(query), ...more });
+  return { ...response, tasks: response.tasks.map((task) => ({ ...task, isArchived: true })) };
 }
 
 // Matches that exist only in the archive are listed after the others.
-async function behind(ask, query, items) {
+async function appendArchivedMatches(fetchJSON, query, items) {
   const { text, meta, status = "failed", ...rest } = Object.fromEntries(query);
   if (
-    !can("past") || !text && !meta || !status.split(",").every((s) => ENDS.includes(s)) ||
+    !supports("past") || !text && !meta || !status.split(",").every((s) => FINAL_STATUSES.includes(s)) ||
     Object.keys(rest).some((name) => !["queue", "type"].includes(name))
   ) return;
-  return searchArchive(ask, query, { limit: 100 }).then(
+  return searchArchive(fetchJSON, query, { limit: 100 }).then(
     ({ tasks, known_since: known, searched_until: until, next_cursor: next }) => {
-      const past = tasks.filter((task) => !items.some(({ id }) => id === task.id)), reached = until ?? known;
+      const archived = tasks.filter((task) => !items.some(({ id }) => id === task.id)), reached = until ?? known;
       return {
-        items: [...items, ...past],
+        items: [...items, ...archived],
         note: [
-          `, ${past.length || "none"} from the task archive`,
-          reached && ` (searched back to ${moment(reached)})`,
-          next && [". ", to("tasks", "Search the archive", changed(query, { in: "archive" }))],
+          `, ${archived.length || "none"} from the task archive`,
+          reached && ` (searched back to ${formatShortDate(reached)})`,
+          next && [". ", routeLink("tasks", "Search the archive", withChanges(query, { in: "archive" }))],
         ],
       };
     },
@@ -167,58 +179,62 @@ export default {
   name: "tasks",
   title: "Tasks",
   key: "t",
-  open(main, route, app) {
+  open(main, _route, app) {
     let queues = [];
-    const mine = (query) => queues.filter((queue) => (query.get("queue") ?? queue.name) === queue.name);
+    const selectedQueues = (query) => queues.filter((queue) => (query.get("queue") ?? queue.name) === queue.name);
     // Counts come from queue statistics, so they are only valid while the list is filtered by nothing but queue and status.
-    const narrow = (query) =>
+    const hasOtherFilters = (query) =>
       [...query.keys()].some((name) => !["status", "waiting", "awaiting_approval", "queue", "cursor"].includes(name));
     const count = (query, states) =>
-      narrow(query) ? null : sum(mine(query), ({ depth }) => sum(states.split(","), (status) => depth[status]));
-    const why = (query) => new Map(waiting(mine(query)));
-    const only = (set) => ({ status: null, waiting: null, awaiting_approval: null, ...set });
-    const chip = (query, status, title = word(status), mark = status) => ({
+      hasOtherFilters(query)
+        ? null
+        : sum(selectedQueues(query), ({ depth }) => sum(states.split(","), (status) => depth[status]));
+    const reasonCounts = (query) => new Map(waitingByReason(selectedQueues(query)));
+    const exclusive = (set) => ({ status: null, waiting: null, awaiting_approval: null, ...set });
+    const statusChip = (query, status, title = statusText(status), mark = status) => ({
       title,
       mark,
-      set: only({ status }),
+      set: exclusive({ status }),
       count: ["completed", "cancelled", "expired"].includes(status) ? 0 : count(query, status),
     });
     const reasonChips = (query) =>
-      reasons.filter((r) => why(query).has(r) || r === query.get("waiting")).map((waiting) => ({
-        title: word(waiting),
+      waitReasons.filter((r) => reasonCounts(query).has(r) || r === query.get("waiting")).map((waiting) => ({
+        title: statusText(waiting),
         mark: waiting,
-        set: only({ waiting }),
-        count: !narrow(query) && why(query).get(waiting),
+        set: exclusive({ waiting }),
+        count: !hasOtherFilters(query) && reasonCounts(query).get(waiting),
       }));
     const canCancelAll = (query) =>
-      Object.values(filter(query)).some(Boolean) && !inArchive(query) && !query.has("awaiting_approval") &&
-      !ENDS.some((status) => query.get("status")?.includes(status));
-    const tasks = list(app, {
-      ...ofTasks(app),
+      Object.values(taskFilter(query)).some(Boolean) && !inArchive(query) && !query.has("awaiting_approval") &&
+      !FINAL_STATUSES.some((status) => query.get("status")?.includes(status));
+    const tasks = createList(app, {
+      ...taskListOptions(app),
       page: "tasks",
-      keys,
-      tools,
+      keys: taskShortcuts,
+      tools: selectionActions,
       timed: (query) => inArchive(query) ? "Finished" : "Submitted",
       commands: signalButton(),
       columns: [
-        standing,
-        named("tasks"),
-        col("", "Queue", (task) => label(task.queue)),
-        col("wide", "Submitted", (task) => time(task.created_at)),
-        says,
+        statusColumn,
+        taskTypeColumn("tasks"),
+        column("", "Queue", (task) => nameLabel(task.queue)),
+        column("wide", "Submitted", (task) => relativeTime(task.created_at)),
+        detailsColumn,
       ],
-      source: paged(
+      source: serverPagedSource(
         "tasks",
-        (ask, query, more) =>
-          inArchive(query) ? searchArchive(ask, query, more) : ask("/api/tasks", { ...filter(query), ...more }),
-        { again: again(), fits, behind, fixed: inArchive },
+        (fetchJSON, query, more) =>
+          inArchive(query)
+            ? searchArchive(fetchJSON, query, more)
+            : fetchJSON("/api/tasks", { ...taskFilter(query), ...more }),
+        { lookUp: taskLookup(), matches: matchesFilter, afterSearch: appendArchivedMatches, isStatic: inArchive },
       ),
       fields: [
-        ["text", can("search") ? "Search by ID, key or any text" : "Exact task type"],
+        ["text", supports("search") ? "Search by ID, key or any text" : "Exact task type"],
         ["queue", "Queue", "queue"],
         ["type", "Task type", "type"],
         ["meta", "Metadata key=value"],
-        ...can("past")
+        ...supports("past")
           ? [["in", "Search scope", [["", "Exclude payloads"], ["payload", "Include payloads"], [
             "archive",
             "Task archive",
@@ -226,34 +242,34 @@ export default {
           : [],
       ],
       chips: (query) => [
-        chip(query, "", "all", null),
-        ...can("waiting")
-          ? [chip(query, WAITS, "waiting", null), ...reasonChips(query)]
-          : WAITS.split(",").map((status) => chip(query, status)),
-        ...can("approvals") && !inArchive(query)
-          ? [{ title: word("approval"), mark: "approval", set: only({ awaiting_approval: "true" }) }]
+        statusChip(query, "", "all", null),
+        ...supports("waiting")
+          ? [statusChip(query, WAITING_STATUSES, "waiting", null), ...reasonChips(query)]
+          : WAITING_STATUSES.split(",").map((status) => statusChip(query, status)),
+        ...supports("approvals") && !inArchive(query)
+          ? [{ title: statusText("approval"), mark: "approval", set: exclusive({ awaiting_approval: "true" }) }]
           : [],
-        ...["processing", ...ENDS].map((status) => chip(query, status)),
+        ...["processing", ...FINAL_STATUSES].map((status) => statusChip(query, status)),
       ],
       total: (query) =>
-        narrow(query) || query.has("awaiting_approval")
+        hasOtherFilters(query) || query.has("awaiting_approval")
           ? null
           : query.get("waiting")
-          ? why(query).get(query.get("waiting"))
-          : count(query, query.get("status") ?? `${WAITS},processing,${ENDS}`),
-      sweeps: (query) =>
-        canCancelAll(query) && tasks.view.state.items.some(act.open) &&
-        button("Cancel all", () => act.cancelAll(filter(query))),
+          ? reasonCounts(query).get(query.get("waiting"))
+          : count(query, query.get("status") ?? `${WAITING_STATUSES},processing,${FINAL_STATUSES}`),
+      bulkActions: (query) =>
+        canCancelAll(query) && tasks.view.state.items.some(act.isUnfinished) &&
+        button("Cancel all", () => act.cancelAll(taskFilter(query))),
       empty: () => [
         h("h2", "No tasks yet"),
         h("p", "Submit a task from the command line:"),
-        shell(curl('{"task_type": "echo"}')),
+        shellCommand(curlCommand('{"task_type": "echo"}')),
       ],
     });
-    repeat(2000, async (ask) => {
-      queues = await all("queues", ask);
+    poll(2000, async (fetchJSON) => {
+      queues = await fetchAll("queues", fetchJSON);
       tasks.draw();
     });
-    return alone(main, "Tasks", tasks);
+    return mountListView(main, "Tasks", tasks);
   },
 };

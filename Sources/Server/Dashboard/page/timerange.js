@@ -1,9 +1,9 @@
 // The time filter of a list. In the URL, `since` is a number of seconds before now or a timestamp, and `until` is a timestamp.
 
 import { Problem } from "./api.js";
-import { h, show } from "./dom.js";
-import { capitalize, clock, iso, moment, now, seconds } from "./format.js";
-import { dialog, field, values } from "./parts.js";
+import { h, render } from "./dom.js";
+import { capitalize, clock, formatDuration, formatShortDate, iso, now } from "./format.js";
+import { dialog, field, formValues } from "./components.js";
 
 const presets = new Map([
   ["", "any time"],
@@ -32,17 +32,17 @@ function toInput(timestamp) {
     : iso(date - (clock.utc ? 0 : date.getTimezoneOffset() * 60000)).slice(0, 19);
 }
 
-function describe(query) {
+function describeRange(query) {
   const since = query.get("since") ?? "", until = query.get("until");
   if (!until && presets.has(since)) return presets.get(since);
-  if (!until && isRelative(since)) return `last ${seconds(Number(since))}`;
+  if (!until && isRelative(since)) return `last ${formatDuration(Number(since))}`;
   const [from, to] = Object.values(timeRange(query)).map((time) =>
-    time && (Date.parse(time) ? moment(time) : "invalid time")
+    time && (Date.parse(time) ? formatShortDate(time) : "invalid time")
   );
   return from && to ? `${from} to ${to}` : from ? `since ${from}` : `before ${to}`;
 }
 
-function customRange(title, query, apply) {
+function openRangeDialog(title, query, apply) {
   const { since, until } = timeRange(query),
     input = (label, name, time) => field(label, { type: "datetime-local", step: 1, name, value: toInput(time) });
   const form = h("div.stack", input(`${title} since`, "since", since), input(`${title} before`, "until", until));
@@ -54,7 +54,7 @@ function customRange(title, query, apply) {
     if (form.querySelector(":invalid")) {
       throw new Problem({ title: "Invalid time", detail: "enter both a date and a time, or clear the field" });
     }
-    const entered = values(form), range = { since: fromInput(entered.since), until: fromInput(entered.until) };
+    const entered = formValues(form), range = { since: fromInput(entered.since), until: fromInput(entered.until) };
     if (range.since && range.until && range.until <= range.since) {
       throw new Problem({ title: "Invalid range", detail: "the end must be later than the start" });
     }
@@ -77,14 +77,14 @@ export function timeFilter(title, apply) {
         const choice = select.value;
         if (choice !== "custom") return apply({ since: choice, until: null });
         select.value = "current";
-        customRange(title(query), query, apply);
+        openRangeDialog(title(query), query, apply);
       },
     },
   });
   function update(next) {
     query = next;
-    const current = describe(query), option = (value, text) => h("option", { value }, text);
-    show(
+    const current = describeRange(query), option = (value, text) => h("option", { value }, text);
+    render(
       select,
       option("current", `${title(query)}: ${current}`),
       [...presets].filter(([, text]) => text !== current).map(([value, text]) => option(value, capitalize(text))),

@@ -1,36 +1,36 @@
 // The Topics view: subscriptions, a form for publishing, and the messages that were published.
 
 import {
-  all,
-  alone,
   button,
-  col,
+  clientPagedSource,
+  column,
+  createList,
   editedJSON,
   emit,
+  fetchAll,
   field,
   h,
-  label,
-  link,
-  list,
+  mountListView,
+  nameLabel,
   plural,
+  render,
+  routeURL,
   send,
-  shell,
-  show,
+  shellCommand,
   taskTemplate,
   toast,
-  whole,
-} from "./kit.js";
-import { flowList } from "./workflows.js";
+} from "./common.js";
+import { workflowList } from "./workflows.js";
 
 // `*` matches one word, and `#` any number of words.
-const matches = ([first, ...rest], topic) =>
+const matchesTopic = ([first, ...rest], topic) =>
   first === undefined
     ? !topic.length
     : first === "#"
-    ? matches(rest, topic) || topic.length > 0 && matches(["#", ...rest], topic.slice(1))
-    : topic.length > 0 && (first === "*" || first === topic[0]) && matches(rest, topic.slice(1));
+    ? matchesTopic(rest, topic) || topic.length > 0 && matchesTopic(["#", ...rest], topic.slice(1))
+    : topic.length > 0 && (first === "*" || first === topic[0]) && matchesTopic(rest, topic.slice(1));
 
-async function remove({ name, topic, task }) {
+async function deleteSubscription({ name, topic, task }) {
   await send("DELETE", ["subscriptions", name]);
   toast(
     `Deleted subscription ${name}`,
@@ -39,11 +39,11 @@ async function remove({ name, topic, task }) {
   );
 }
 
-function subscriptions(app, main) {
+function subscriptionList(app, main) {
   const preview = h("p.second"),
-    topic = field("Topic", { placeholder: "orders.eu.paid", on: { input: () => emit("acted") } }).lastChild;
+    topic = field("Topic", { placeholder: "orders.eu.paid", on: { input: () => emit("action") } }).lastChild;
   const payload = field("Message (JSON)", { value: '{"order": 7}' }).lastChild,
-    receives = (s) => Boolean(topic.value) && matches(s.topic.split("."), topic.value.split("."));
+    receives = (s) => Boolean(topic.value) && matchesTopic(s.topic.split("."), topic.value.split("."));
   main.append(
     h(
       "section.card.needs-submit",
@@ -56,15 +56,15 @@ function subscriptions(app, main) {
             payload: editedJSON(payload.value, "null"),
           });
           toast(`Published the message to ${plural(tasks.length, "subscription")}`);
-          if (id) app.go(link(["workflows", id]));
+          if (id) app.go(routeURL(["workflows", id]));
         }, "primary"),
         preview,
       ),
     ),
   );
-  async function read(ask) {
-    const found = await all("subscriptions", ask), names = found.filter(receives).map((s) => s.name);
-    show(
+  async function read(fetchJSON) {
+    const found = await fetchAll("subscriptions", fetchJSON), names = found.filter(receives).map((s) => s.name);
+    render(
       preview,
       !topic.value
         ? "Enter a topic to see which subscriptions match it."
@@ -74,36 +74,40 @@ function subscriptions(app, main) {
     );
     return found;
   }
-  return list(app, {
+  return createList(app, {
     page: "topics",
     noun: "subscription",
     fields: [["text", "Search by name, topic or task type"]],
     kind: (s) => receives(s) ? "hit" : "",
-    source: whole(read, { words: (s) => [s.name, s.topic, s.task.task_type] }),
+    source: clientPagedSource(read, { searchText: (s) => [s.name, s.topic, s.task.task_type] }),
     empty: () => [
       h("h2", "No subscriptions yet"),
       h("p", "A subscription submits a task for each message that matches its topic pattern:"),
-      shell("apus subscriptions set billing 'orders.*.paid' echo"),
+      shellCommand("apus subscriptions set billing 'orders.*.paid' echo"),
     ],
     columns: [
-      col("main", "Subscription", (s) => h("b", label(s.name))),
-      col(
+      column("main", "Subscription", (s) => h("b", nameLabel(s.name))),
+      column(
         "",
         "Topic pattern",
         (s) => h("code.topic", s.topic.split(/([*#])/).map((part, i) => i % 2 ? h("b", part) : part)),
       ),
-      col("", "Task type", (s) => label(s.task.task_type), "Task type"),
-      col("less", "Queue", (s) => label(s.task.queue ?? "default")),
-      col("acts needs-admin", "", (s) => button("Delete", () => remove(s), "small", `Delete ${s.name}`)),
+      column("", "Task type", (s) => nameLabel(s.task.task_type), "Task type"),
+      column("less", "Queue", (s) => nameLabel(s.task.queue ?? "default")),
+      column(
+        "row-actions needs-admin",
+        "",
+        (s) => button("Delete", () => deleteSubscription(s), "small", `Delete ${s.name}`),
+      ),
     ],
   });
 }
 
-const tabs = { topics: ["Subscriptions", subscriptions], messages: ["Messages", (app) => flowList(app, true)] };
+const tabs = { topics: ["Subscriptions", subscriptionList], messages: ["Messages", (app) => workflowList(app, true)] };
 
 export default {
   name: "topics",
-  also: ["messages"],
+  aliases: ["messages"],
   title: "Topics",
   key: "b",
   open(main, { name }, app) {
@@ -116,7 +120,7 @@ export default {
         ),
       ),
     );
-    const update = alone(main, tabs[name][0], tabs[name][1](app, main));
+    const update = mountListView(main, tabs[name][0], tabs[name][1](app, main));
     return (to) => to.name === name && update(to);
   },
 };

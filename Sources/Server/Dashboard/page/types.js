@@ -1,109 +1,121 @@
-// Types of tasks: which were slow or failed in a span, and for one its workers, its plots, its deploys, its errors and its limits.
+// The Task types view: which types were slow or failing in a time span, and for one type its workers, charts, deploys,
+// errors and limits.
 
 import * as act from "./actions.js";
 import {
-  all,
-  alone,
-  away,
-  can,
-  col,
-  dim,
-  facts,
-  form,
+  cardHeader,
+  clientPagedSource,
+  column,
+  createList,
+  definitionList,
+  errorBox,
+  fetchAll,
+  formatDuration,
+  formatNumber,
+  formatPercent,
+  formatShortDate,
   h,
-  head,
-  label,
-  list,
-  moment,
+  linkButton,
+  mountListView,
+  mutedText,
+  nameLabel,
   notice,
   now,
-  number,
-  percent,
   plural,
-  problem,
-  repeat,
-  seconds,
-  show,
-  since,
+  poll,
+  render,
+  routeLink,
+  settingsForm,
+  simpleTable,
   sum,
-  table,
-  to,
-  whole,
-} from "./kit.js";
-import { around, failures, history, past } from "./history.js";
+  supports,
+  timeWithAge,
+} from "./common.js";
+import { failureRate, fetchHistory, historyCharts, spanAround } from "./history.js";
 
-const PLOTS = ["run", "failed", "done", "wait"], SLOWER = 1.5, WEEK = 604800000;
-const slower = (now, usual) => now > 0.02 && usual > 0 && now / usual >= SLOWER ? now / usual : 0;
-const compared = (
-  now,
-  usual,
-) => [slower(now, usual) > 0 && h("span.badge.warn", `${slower(now, usual).toFixed(1)}× slower`), " ", seconds(now)];
-const failing = (share) => share >= 0.1 ? h("span.badge.bad", percent(share)) : percent(share);
+const PLOTS = ["run", "failed", "done", "wait"], SLOWDOWN_THRESHOLD = 1.5, WEEK = 604800000;
+const slowdown = (current, baseline) =>
+  current > 0.02 && baseline > 0 && current / baseline >= SLOWDOWN_THRESHOLD ? current / baseline : 0;
+const durationWithSlowdown = (
+  current,
+  baseline,
+) => [
+  slowdown(current, baseline) > 0 && h("span.badge.warn", `${slowdown(current, baseline).toFixed(1)}× slower`),
+  " ",
+  formatDuration(current),
+];
+const failureRateBadge = (share) => share >= 0.1 ? h("span.badge.bad", formatPercent(share)) : formatPercent(share);
 
-// Those that ran longer than usual come first, then those that ran longest.
-function types(main, app) {
-  let totals = [], usual = new Map(), asked;
-  const plots = can("past") && past("types", { by: "task_type" }, PLOTS, async (answer, { from, until }, ask) => {
-    // What is usual: the week before, or else the time since.
-    const hour = Math.floor(from / 3600000) * 3600000,
-      sums = async (from, until) =>
-        from < until ? (await history(ask, { from, until, step: 3600 }, { by: "task_type" })).totals : [];
-    if (asked !== hour) {
-      usual = new Map(
-        [...await sums(until, Math.min(now(), until + WEEK)), ...await sums(hour - WEEK, hour)].filter((t) => t.run_p95)
-          .map((t) => [t.name, t]),
-      );
-    }
-    [totals, asked] = [answer.totals, hour];
-    rows.renew();
-  });
-  async function read(ask) {
-    // An older node knows the last minute alone.
-    const found = plots ? totals : (await all("task-types", ask)).map(({ name, recent }) => ({
+// Lists the types that ran slower than their baseline first, and then the others by run time.
+function openTypeList(main, app) {
+  let totals = [], baseline = new Map(), baselineHour;
+  const plots = supports("past") &&
+    historyCharts("types", { by: "task_type" }, PLOTS, async (response, { from, until }, fetchJSON) => {
+      // The baseline is the week before the span, or else the time after it.
+      const hour = Math.floor(from / 3600000) * 3600000,
+        sums = async (from, until) =>
+          from < until ? (await fetchHistory(fetchJSON, { from, until, step: 3600 }, { by: "task_type" })).totals : [];
+      if (baselineHour !== hour) {
+        baseline = new Map(
+          [...await sums(until, Math.min(now(), until + WEEK)), ...await sums(hour - WEEK, hour)].filter((t) =>
+            t.run_p95
+          )
+            .map((t) => [t.name, t]),
+        );
+      }
+      [totals, baselineHour] = [response.totals, hour];
+      rows.refresh();
+    });
+  async function read(fetchJSON) {
+    // Older nodes report only the last minute.
+    const found = plots ? totals : (await fetchAll("task-types", fetchJSON)).map(({ name, recent }) => ({
       name,
       wait_p95: recent?.wait.p95,
       run_p95: recent?.run.p95,
     }));
-    const worse = (t) => slower(t.run_p95, t.usual?.run_p95);
-    return found.map((t) => ({ ...t, usual: usual.get(t.name) })).sort((a, b) =>
-      worse(b) - worse(a) || (b.run_p95 ?? -1) - (a.run_p95 ?? -1)
+    const runSlowdown = (t) => slowdown(t.run_p95, t.baseline?.run_p95);
+    return found.map((t) => ({ ...t, baseline: baseline.get(t.name) })).sort((a, b) =>
+      runSlowdown(b) - runSlowdown(a) || (b.run_p95 ?? -1) - (a.run_p95 ?? -1)
     );
   }
-  const timed = (title, key, short) => col("num", title, (t) => compared(t[key], t.usual?.[key]), short, (t) => t[key]);
-  const rows = list(app, {
+  const durationColumn = (title, key, short) =>
+    column("num", title, (t) => durationWithSlowdown(t[key], t.baseline?.[key]), short, (t) => t[key]);
+  const rows = createList(app, {
     page: "types",
     noun: "task type",
-    source: whole(read, { size: 20 }),
+    source: clientPagedSource(read, { size: 20 }),
     fields: [["text", "Search task types"]],
     empty: () => h("h2", "No tasks ran in this time range"),
     columns: [
-      col(
+      column(
         "first",
         "Task type",
-        (t, query) => to(["types", t.name], label(t.name), { span: query.get("span"), until: query.get("until") }),
+        (t, query) =>
+          routeLink(["types", t.name], nameLabel(t.name), { span: query.get("span"), until: query.get("until") }),
         null,
         (t) => t.name,
       ),
-      col("num", "Completed", (t) => number(t.completed), "Completed", (t) => t.completed),
-      col("num", "Failure rate", (t) => failing(failures(t)), "Failure rate", failures),
-      timed("p95 wait", "wait_p95", "p95 wait"),
-      timed("p95 run time", "run_p95", "p95 run time"),
-      col("num", "Baseline p95", (t) => seconds(t.usual?.run_p95), "Baseline"),
-      col(
-        "says",
+      column("num", "Completed", (t) => formatNumber(t.completed), "Completed", (t) => t.completed),
+      column("num", "Failure rate", (t) => failureRateBadge(failureRate(t)), "Failure rate", failureRate),
+      durationColumn("p95 wait", "wait_p95", "p95 wait"),
+      durationColumn("p95 run time", "run_p95", "p95 run time"),
+      column("num", "Baseline p95", (t) => formatDuration(t.baseline?.run_p95), "Baseline"),
+      column(
+        "detail",
         "Slowest at",
-        ({ name, worst_at: at }) => at && to(["types", name], moment(at), around(Date.parse(at))),
+        ({ name, worst_at: at }) => at && routeLink(["types", name], formatShortDate(at), spanAround(Date.parse(at))),
         "Slowest at",
       ),
     ],
   });
-  const update = alone(main, "Task types", rows, plots ? plots.bar : "");
+  const update = mountListView(main, "Task types", rows, plots ? plots.bar : "");
   if (plots) main.append(h("h2", "All task types"), plots.element);
   return update;
 }
 
-// A line for each version: the rows from its deploy to the next one. A row with a deploy in it counts for the new version.
-function deploys({ rows, marks, step }) {
+// Renders one table row per version, covering the history from its deploy to the next. A history row that contains a
+// deploy counts toward the new version.
+function deployTable({ rows, marks, step }) {
   const starts = marks.filter((mark) => mark.kind === "deploy"), ended = (row) => Date.parse(row.at) + step * 1000;
   const spans = [{}, ...starts].map((mark, i) => {
     const part = rows.filter((row) =>
@@ -120,58 +132,58 @@ function deploys({ rows, marks, step }) {
   return starts.length > 0 &&
     h(
       "section.card",
-      head("Deploys"),
-      table(
+      cardHeader("Deploys"),
+      simpleTable(
         ["Version", "Deployed", "Completed", "Failure rate", "p95 run time"],
         spans.map((
           s,
           i,
         ) => [
-          s.version ? h("b", label(s.version)) : dim("Earlier"),
-          s.at && moment(s.at),
-          number(s.completed),
-          failing(failures(s)),
-          compared(s.run, spans[i - 1]?.run),
+          s.version ? h("b", nameLabel(s.version)) : mutedText("Earlier"),
+          s.at && formatShortDate(s.at),
+          formatNumber(s.completed),
+          failureRateBadge(failureRate(s)),
+          durationWithSlowdown(s.run, spans[i - 1]?.run),
         ]).reverse().slice(0, 10),
         "Deploys",
       ),
     );
 }
 
-function type(main, name) {
+function openTypeDetails(main, name) {
   const top = h("div.body"), below = h("div.plots"), limits = h("div.body");
-  const plots = can("past") && past(["types", name], { task_type: name }, PLOTS, (answer) => {
-    show(
+  const plots = supports("past") && historyCharts(["types", name], { task_type: name }, PLOTS, (response) => {
+    render(
       below,
-      deploys(answer),
-      answer.errors.length > 0 &&
+      deployTable(response),
+      response.errors.length > 0 &&
         h(
           "section.card",
-          head("Errors"),
-          table(
+          cardHeader("Errors"),
+          simpleTable(
             ["Error", "Attempts", "First seen"],
-            answer.errors.slice(0, 10).map(
-              (e) => [to("errors", e.cause, { group: e.group }), number(e.count), since(e.first)],
+            response.errors.slice(0, 10).map(
+              (e) => [routeLink("errors", e.cause, { group: e.group }), formatNumber(e.count), timeWithAge(e.first)],
             ),
             "Errors",
           ),
         ),
     );
   });
-  repeat(2000, async (ask) => {
-    const [known, workers] = await Promise.all([all("task-types", ask), all("workers", ask)]),
+  poll(2000, async (fetchJSON) => {
+    const [known, workers] = await Promise.all([fetchAll("task-types", fetchJSON), fetchAll("workers", fetchJSON)]),
       { settings, breakers = [], running, nodes = [], recent } = known.find((t) => t.name === name) ?? {};
     const serving = Object.entries(
       Object.groupBy(workers.filter((w) => w.state !== "silent" && w.task_types.includes(name)), (w) => w.app ?? ""),
     );
     const by = [
       ...serving.map(([version, some]) =>
-        to("workers", `${plural(some.length, "worker")}${version && ` (${version})`}`, { type: name, version })
+        routeLink("workers", `${plural(some.length, "worker")}${version && ` (${version})`}`, { type: name, version })
       ),
       nodes.length > 0 && plural(nodes.length, "node"),
       settings?.endpoint,
     ];
-    show(
+    render(
       top,
       h(
         "header.about",
@@ -180,27 +192,27 @@ function type(main, name) {
           "span.chips",
           [["Waiting tasks", "tasks", "pending,scheduled,blocked"], ["All tasks", "tasks"], ["Errors", "errors"]].map((
             [title, page, status],
-          ) => away(page, title, { type: name, status })),
+          ) => linkButton(page, title, { type: name, status })),
         ),
       ),
       !by.some(Boolean) && notice("No worker is serving this task type."),
-      facts([["Served by", by.some(Boolean) && by.filter(Boolean).map((one) => h("div", one))], [
+      definitionList([["Served by", by.some(Boolean) && by.filter(Boolean).map((one) => h("div", one))], [
         "Running",
-        number(running),
+        formatNumber(running),
       ], [
         "Attempts in the last minute",
         recent &&
-        `${number(recent.completion_rate * recent.seconds)} completed, ${
-          number(recent.failure_rate * recent.seconds)
+        `${formatNumber(recent.completion_rate * recent.seconds)} completed, ${
+          formatNumber(recent.failure_rate * recent.seconds)
         } failed`,
       ], [
         "Circuit breaker",
         breakers.length ? `Open on ${breakers.map((b) => b.node).join(", ")}` : settings?.breaker && "Closed",
       ]]),
     );
-    const was = { concurrency_per_node: null, breaker: null, ...settings },
-      flat = { concurrency_per_node: was.concurrency_per_node, ...was.breaker };
-    form(
+    const saved = { concurrency_per_node: null, breaker: null, ...settings },
+      flat = { concurrency_per_node: saved.concurrency_per_node, ...saved.breaker };
+    settingsForm(
       [["concurrency_per_node", "Concurrency limit per owner node", "No limit"], [
         "failures",
         "Circuit breaker: consecutive failures",
@@ -209,19 +221,19 @@ function type(main, name) {
       flat,
       (changes) => {
         const { concurrency_per_node = null, failures, rest } = { ...flat, ...changes };
-        return act.set(
+        return act.updateSettings(
           ["task-types", name],
           { concurrency_per_node, breaker: failures ? { failures, ...rest && { rest } } : null },
-          was,
+          saved,
           `Saved the limits of task type ${name}`,
         );
       },
     )(limits);
-  }, (error) => show(top, h("h1", name), problem(error)));
+  }, (error) => render(top, h("h1", name), errorBox(error)));
   main.append(
     h("section.card", top),
     ...plots ? [plots.bar, below, plots.element] : [],
-    h("section.card.needs-admin", head("Limits"), limits),
+    h("section.card.needs-admin", cardHeader("Limits"), limits),
   );
 }
 
@@ -230,7 +242,7 @@ export default {
   title: "Task types",
   key: "y",
   open(main, { path: [name] }, app) {
-    const update = name ? type(main, name) : types(main, app);
+    const update = name ? openTypeDetails(main, name) : openTypeList(main, app);
     return (to) => to.path[0] === name && update?.(to);
   },
 };

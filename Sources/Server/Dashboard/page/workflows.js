@@ -1,105 +1,120 @@
-// Workflows: their list with what holds each up, and one as a graph with its steps below.
+// The Workflows view: a list with each workflow's current or failed step, and one workflow as a graph with its steps
+// below.
 
 import {
-  alone,
   button,
-  can,
-  cause,
-  col,
+  clientPagedSource,
+  column,
+  confirmDialog,
+  createList,
+  creationTime,
   dialog,
-  dim,
+  errorBox,
+  errorSummary,
+  formatElapsed,
+  formatNumber,
   get,
   h,
   iso,
   jsonField,
-  label,
-  lasted,
-  link,
-  list,
-  made,
+  mountListView,
+  mutedText,
+  nameLabel,
   now,
-  number,
-  paged,
   plural,
-  problem,
-  repeat,
+  poll,
+  relativeTime,
+  render,
+  routeLink,
+  routeURL,
   send,
-  shell,
+  serverPagedSource,
+  shellCommand,
   shortID,
-  show,
-  state,
+  statusLabel,
+  statusText,
   sum,
-  sure,
-  time,
-  to,
+  supports,
   toast,
-  whole,
-  word,
-} from "./kit.js";
+} from "./common.js";
 import { approvalButtons, awaitsApproval } from "./approvals.js";
-import { boxed, counts, graph, parts, undoes } from "./graph.js";
-import { track } from "./task.js";
-import { again, fits, keys, ofTasks, says, standing, submitted, tools } from "./tasks.js";
+import { boxesFromTasks, compensationPrefix, countsByStatus, describeCounts, workflowGraph } from "./graph.js";
+import { timelineTrack } from "./task.js";
+import {
+  detailsColumn,
+  matchesFilter,
+  selectionActions,
+  statusColumn,
+  submissionRange,
+  taskListOptions,
+  taskLookup,
+  taskShortcuts,
+} from "./tasks.js";
 
-const told = (status) =>
-  state(
+const workflowStatus = (status) =>
+  statusLabel(
     { running: "processing", compensating: "processing", calling_back: "processing", failing: "failed" }[status] ??
       status,
-    { calling_back: "running callbacks", failing: "stopping" }[status] ?? word(status),
+    { calling_back: "running callbacks", failing: "stopping" }[status] ?? statusText(status),
   );
-const shares = (steps) =>
+const progressBar = (steps) =>
   h(
     "span.shares",
-    { title: counts(steps) },
-    parts(steps).map(([status, n]) => h(`i.${status}`, { style: { "flex-grow": n } })),
+    { title: describeCounts(steps) },
+    countsByStatus(steps).map(([status, n]) => h(`i.${status}`, { style: { "flex-grow": n } })),
   );
-const held = ({ id, held_by: by }) => by && [to(["workflows", id, by.task], by.name), `: ${by.text}`];
-const chips = (...states) => () =>
+const blockingStep = ({ id, held_by: by }) => by && [routeLink(["workflows", id, by.task], by.name), `: ${by.text}`];
+const statusChips = (...states) => () =>
   ["", ...states].map((status) => ({
-    title: word(status.split(",")[0]).replace("ready", "waiting") || "all",
+    title: statusText(status.split(",")[0]).replace("ready", "waiting") || "all",
     set: { status },
   }));
 
 // Topic messages are workflows as well, but have their own list.
-export function flowList(app, messages) {
+export function workflowList(app, messages) {
   const filter = (query) =>
-    can("workflows") &&
-    { messages: String(messages), status: query.get("status"), text: query.get("text"), ...submitted(query) };
+    supports("workflows") &&
+    { messages: String(messages), status: query.get("status"), text: query.get("text"), ...submissionRange(query) };
   const statuses = [
     "running",
-    ...can("paused_workflows") && !messages ? ["paused"] : [],
+    ...supports("paused_workflows") && !messages ? ["paused"] : [],
     "failed",
     "completed",
     "cancelled",
   ];
-  return list(app, {
+  return createList(app, {
     page: messages ? "messages" : "workflows",
     noun: messages ? "message" : "workflow",
-    id: (flow) => flow.id,
-    source: paged("workflows", (ask, query, more) => ask("/api/workflows", { ...filter(query), ...more }), {}),
-    ...can("workflows") &&
-      { fields: [["text", "Search by name, ID or error"]], timed: () => "Submitted", chips: chips(...statuses) },
+    id: (workflow) => workflow.id,
+    source: serverPagedSource(
+      "workflows",
+      (fetchJSON, query, more) => fetchJSON("/api/workflows", { ...filter(query), ...more }),
+      {},
+    ),
+    ...supports("workflows") &&
+      { fields: [["text", "Search by name, ID or error"]], timed: () => "Submitted", chips: statusChips(...statuses) },
     empty: () =>
       messages ? h("h2", "No messages yet") : [
         h("h2", "No workflows yet"),
         h("p", "A workflow is a graph of tasks that depend on each other:"),
-        shell("apus workflows submit order.json"),
+        shellCommand("apus workflows submit order.json"),
       ],
     columns: [
-      col(
+      column(
         "first",
         messages ? "Message" : "Workflow",
-        (flow) => to(["workflows", flow.id], label(flow.name ?? flow.id)),
+        (workflow) => routeLink(["workflows", workflow.id], nameLabel(workflow.name ?? workflow.id)),
       ),
-      col("", "Status", (flow) => flow.gone ? dim("Changed") : told(flow.status)),
-      col(
+      column("", "Status", (workflow) => workflow.gone ? mutedText("Changed") : workflowStatus(workflow.status)),
+      column(
         "",
         "Completed steps",
-        ({ steps }) => steps && [shares(steps), ` ${number(steps.completed)} of ${number(steps.total)}`],
+        ({ steps }) =>
+          steps && [progressBar(steps), ` ${formatNumber(steps.completed)} of ${formatNumber(steps.total)}`],
       ),
-      col("wide", "Submitted", (flow) => time(flow.created_at)),
-      col("num wide", "Duration", (flow) => lasted(flow.created_at, flow.finished_at)),
-      col("says", "Current or failed step", held),
+      column("wide", "Submitted", (workflow) => relativeTime(workflow.created_at)),
+      column("num wide", "Duration", (workflow) => formatElapsed(workflow.created_at, workflow.finished_at)),
+      column("detail", "Current or failed step", blockingStep),
     ],
   });
 }
@@ -115,8 +130,8 @@ async function payloadEditor({ id, ref, error }) {
     element: h(
       "section.stack",
       h("h3", ref),
-      error && h("p.alarm", cause(error)),
-      editor?.element ?? dim("The payload could not be loaded, and stays unchanged."),
+      error && h("p.alarm", errorSummary(error)),
+      editor?.element ?? mutedText("The payload could not be loaded, and stays unchanged."),
     ),
     changes: () => editor && editor.read().text !== task.payload ? [[ref, { payload: editor.read() }]] : [],
   };
@@ -145,13 +160,13 @@ async function retryWorkflow(id) {
         editors.length > 0 && " You can correct the payload of a failed step first.",
       ),
       editors.map((editor) => editor.element),
-      others > 0 && dim(`${plural(others, "more failed step")} will be retried unchanged.`),
+      others > 0 && mutedText(`${plural(others, "more failed step")} will be retried unchanged.`),
     ],
   });
 }
 
 const cancelWorkflow = (id) =>
-  sure(
+  confirmDialog(
     "Cancel this workflow?",
     "Waiting steps are cancelled, and running steps are allowed to finish. Completed steps that define a compensation are rolled back.",
     "Cancel workflow",
@@ -170,87 +185,97 @@ const workflowButtons = (id, status) =>
     }),
   );
 
-function flow(main, id, app) {
-  const head = h("div.body"), picture = h("div.picture"), page = ["workflows", id], begin = made(id), names = new Map();
-  let marked, named;
-  const at = (date) => date ? new Date(date) - begin : now() - begin;
-  async function read(ask, query, more) {
-    const answer = await ask("/api/tasks", {
+function openWorkflow(main, id, app) {
+  const head = h("div.body"),
+    graphContainer = h("div.picture"),
+    page = ["workflows", id],
+    createdAt = creationTime(id),
+    names = new Map();
+  let selectedID, namedStepCount;
+  const offsetOf = (date) => date ? new Date(date) - createdAt : now() - createdAt;
+  async function read(fetchJSON, query, more) {
+    const response = await fetchJSON("/api/tasks", {
       workflow: id,
       task_type: query.get("type"),
       status: query.get("status"),
       text: query.get("text"),
-      created_after: iso(begin),
+      created_after: iso(createdAt),
       ...more,
     });
-    // What fits on one page is read from its beginning.
-    return { ...answer, tasks: answer.next_cursor || more.cursor ? answer.tasks : answer.tasks.toReversed() };
+    // Steps that fit on one page are listed oldest first.
+    return { ...response, tasks: response.next_cursor || more.cursor ? response.tasks : response.tasks.toReversed() };
   }
-  const steps = list(app, {
-    ...ofTasks(app),
+  const steps = createList(app, {
+    ...taskListOptions(app),
     page,
     noun: "step",
-    keys,
-    tools,
+    keys: taskShortcuts,
+    tools: selectionActions,
     empty: () => h("h2", "The steps of this workflow are no longer retained"),
-    ...can("workflows")
+    ...supports("workflows")
       ? {
-        source: paged("tasks", read, { again: again(), fits }),
+        source: serverPagedSource("tasks", read, { lookUp: taskLookup(), matches: matchesFilter }),
         fields: [["text", "Search ID, error, metadata"]],
-        chips: chips("pending,scheduled,blocked", "processing", "failed", "completed"),
+        chips: statusChips("pending,scheduled,blocked", "processing", "failed", "completed"),
       }
-      : { source: whole(async (ask) => (await ask(page)).tasks, { words: null }) },
+      : { source: clientPagedSource(async (fetchJSON) => (await fetchJSON(page)).tasks, { searchText: null }) },
     columns: [
-      standing,
-      col(
+      statusColumn,
+      column(
         "first",
         "Step",
         (
           task,
           query,
         ) => [
-          to([...page, task.id], label(names.get(task.id) ?? shortID(task.id)), query),
-          h("span.remark", label(task.task_type)),
+          routeLink([...page, task.id], nameLabel(names.get(task.id) ?? shortID(task.id)), query),
+          h("span.remark", nameLabel(task.task_type)),
         ],
       ),
-      col("less ran-at", "Timeline", ({ status, started_at: from, finished_at: to }) => {
-        const percent = 100 / Math.max(1, ...steps.view.state.items?.map((task) => at(task.finished_at)) ?? []);
+      column("less ran-at", "Timeline", ({ status, started_at: from, finished_at: to }) => {
+        const percent = 100 / Math.max(1, ...steps.view.state.items?.map((task) => offsetOf(task.finished_at)) ?? []);
         return from && (to || status === "processing") &&
-          h(`div.${status}`, track(at(from) * percent, (at(to) - at(from)) * percent));
+          h(`div.${status}`, timelineTrack(offsetOf(from) * percent, (offsetOf(to) - offsetOf(from)) * percent));
       }),
-      says,
-      col("acts needs-submit", "", (task) => !task.gone && awaitsApproval(task) && approvalButtons(task, "small")),
+      detailsColumn,
+      column(
+        "row-actions needs-submit",
+        "",
+        (task) => !task.gone && awaitsApproval(task) && approvalButtons(task, "small"),
+      ),
     ],
   });
-  const open = ({ steps, tasks, task_type: type }) =>
-    steps.total > 1 ? link(page, { type, status: steps.failed > 0 && "failed" }) : link([...page, tasks[0].id]);
-  const renew = repeat(1000, async (ask) => {
-    const doc = await ask(can("workflows") ? [...page, "graph"] : page),
-      { name, status, steps = doc.progress, boxes = boxed(doc) } = doc;
-    show(
+  const boxURL = ({ steps, tasks, task_type: type }) =>
+    steps.total > 1 ? routeURL(page, { type, status: steps.failed > 0 && "failed" }) : routeURL([...page, tasks[0].id]);
+  const refresh = poll(1000, async (fetchJSON) => {
+    const doc = await fetchJSON(supports("workflows") ? [...page, "graph"] : page),
+      { name, status, steps = doc.progress, boxes = boxesFromTasks(doc) } = doc;
+    render(
       head,
       h(
         "header.about",
         h("h1", name ?? id),
-        told(status),
-        dim("Submitted ", time(begin), `. Steps: ${counts(steps)}`),
+        workflowStatus(status),
+        mutedText("Submitted ", relativeTime(createdAt), `. Steps: ${describeCounts(steps)}`),
         workflowButtons(id, status),
       ),
-      shares(steps),
-      doc.held_by && h(steps.failed ? "p.alarm" : "p", "Step ", held(doc)),
+      progressBar(steps),
+      doc.held_by && h(steps.failed ? "p.alarm" : "p", "Step ", blockingStep(doc)),
     );
-    show(picture, graph(boxes, open, marked));
-    // Only the whole workflow has the names of all steps: it is asked for when there are new ones.
+    render(graphContainer, workflowGraph(boxes, boxURL, selectedID));
+    // Only the full workflow response has the names of all steps, so fetch it only when the number of steps changes.
     const size = sum(boxes, (box) => box.steps.total);
-    if (named !== size) { for (const task of (await ask(page)).tasks) names.set(task.id, undoes(task) + task.ref); }
-    named = size;
-  }, (error) => show(head, problem(error)));
-  main.append(h("section.card", head, picture), steps.bar, steps.element);
+    if (namedStepCount !== size) {
+      for (const task of (await fetchJSON(page)).tasks) names.set(task.id, compensationPrefix(task) + task.ref);
+    }
+    namedStepCount = size;
+  }, (error) => render(head, errorBox(error)));
+  main.append(h("section.card", head, graphContainer), steps.bar, steps.element);
   return (to) => {
-    marked = to.path[1];
+    selectedID = to.path[1];
     steps.update(to);
-    renew();
-    if (marked || to.query.size) steps.element.querySelector(".panel, .list").scrollIntoView({ block: "nearest" });
+    refresh();
+    if (selectedID || to.query.size) steps.element.querySelector(".panel, .list").scrollIntoView({ block: "nearest" });
   };
 }
 
@@ -259,7 +284,7 @@ export default {
   title: "Workflows",
   key: "w",
   open(main, { path: [id] }, app) {
-    const update = id ? flow(main, id, app) : alone(main, "Workflows", flowList(app, false));
+    const update = id ? openWorkflow(main, id, app) : mountListView(main, "Workflows", workflowList(app, false));
     return (to) => to.path[0] === id && update(to);
   },
 };

@@ -1,12 +1,12 @@
-// All that pages are made of.
+// Re-exports the modules that views are built from.
 
 export * from "./dom.js";
 export * from "./json.js";
 export * from "./format.js";
 export * from "./api.js";
 export * from "./state.js";
-export * from "./parts.js";
-export * from "./rows.js";
+export * from "./components.js";
+export * from "./table.js";
 export * from "./list.js";
 export * from "./sources.js";
 export * from "./timerange.js";

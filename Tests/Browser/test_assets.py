@@ -1,4 +1,4 @@
-"""What the files of the page promise: their size, the contrast of their colours, and no markup from strings."""
+"""Static checks of the dashboard's files: compressed size, color contrast, and no HTML built from strings."""
 
 import gzip
 import pathlib
@@ -12,8 +12,8 @@ TOKENS = re.findall(r"--([\w-]+): ?light-dark\((#\w{6}), ?(#\w{6})\)", TEXTS["st
 THEMES = {"light": {n: light for n, light, _ in TOKENS}, "dark": {n: dark for n, _, dark in TOKENS}}
 
 
-def luminance(colour):
-    parts = [int(colour[i : i + 2], 16) / 255 for i in (1, 3, 5)]
+def luminance(color):
+    parts = [int(color[i : i + 2], 16) / 255 for i in (1, 3, 5)]
     red, green, blue = (p / 12.92 if p <= 0.04045 else ((p + 0.055) / 1.055) ** 2.4 for p in parts)
     return 0.2126 * red + 0.7152 * green + 0.0722 * blue
 
@@ -24,23 +24,23 @@ def contrast(one, other):
 
 
 @pytest.mark.parametrize("theme", THEMES)
-def test_text_can_be_read(theme):
-    colour = THEMES[theme]
-    for ground in ("ground", "card", "raised", "chosen", "notice", "alarm"):
-        assert contrast(colour["text"], colour[ground]) >= 6, ground
-    for ground in ("ground", "card", "raised"):
-        assert contrast(colour["second"], colour[ground]) >= 4.5, ground
-        assert contrast(colour["link"], colour[ground]) >= 4.5, ground
-    for ground in ("primary", "danger"):
-        assert contrast("#FFFFFF", colour[ground]) >= 4.5, ground
+def test_text_colors_have_sufficient_contrast(theme):
+    color = THEMES[theme]
+    for background in ("ground", "card", "raised", "chosen", "notice", "alarm"):
+        assert contrast(color["text"], color[background]) >= 6, background
+    for background in ("ground", "card", "raised"):
+        assert contrast(color["second"], color[background]) >= 4.5, background
+        assert contrast(color["link"], color[background]) >= 4.5, background
+    for background in ("primary", "danger"):
+        assert contrast("#FFFFFF", color[background]) >= 4.5, background
 
 
 @pytest.mark.parametrize("theme", THEMES)
-def test_marks_can_be_seen(theme):
-    colour = THEMES[theme]
+def test_status_colors_have_sufficient_contrast(theme):
+    color = THEMES[theme]
     for mark in ("pending", "processing", "completed", "failed", "other", "control", "link"):
-        for ground in ("ground", "card"):
-            assert contrast(colour[mark], colour[ground]) >= 3, f"{mark} on {ground}"
+        for background in ("ground", "card"):
+            assert contrast(color[mark], color[background]) >= 3, f"{mark} on {background}"
 
 
 def test_the_page_is_small_when_compressed():
