@@ -1,4 +1,4 @@
-"""Apus in its real surroundings: far networks, machines as people set them up, containers, proxies, slow disks.
+"""Tests in production-like environments: high-latency networks, typical host configurations, containers, proxies and slow disks.
 
     APUS_TEST_BINARY=.build/debug/apus python3 -m pytest Tests/Field -m "not long"
 
@@ -12,13 +12,13 @@ from machines import Network
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "long: minutes, for `scripts/test --field`")
+    config.addinivalue_line("markers", "long: takes minutes, and runs only with `scripts/test --field`")
 
 
 def pytest_collection_modifyitems(items):
     if os.geteuid() != 0:
         for item in items:
-            item.add_marker(pytest.mark.skip(reason="machines are network namespaces, which take root"))
+            item.add_marker(pytest.mark.skip(reason="machines are network namespaces, which require root"))
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""The file system of an image, made from its Dockerfile without an engine: its steps run in a new Debian."""
+"""Builds an image's file system from a Dockerfile without a container engine, by running its steps in a new Debian root."""
 
 import json
 import pathlib
@@ -9,45 +9,45 @@ import subprocess
 
 
 class Image:
-    """What a Dockerfile makes. It knows the instructions that ours has."""
+    """The result of a Dockerfile. Only the instructions that the project's Dockerfile uses are supported."""
 
     def __init__(self, dockerfile, context, root):
         self.root, self.context = pathlib.Path(root), pathlib.Path(context)
         self.environment = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
-        self.user, self.folder, self.entrypoint = "", "/", []
+        self.user, self.workdir, self.entrypoint = "", "/", []
         text = re.sub(r"^\s*#.*\n", "", pathlib.Path(dockerfile).read_text(), flags=re.MULTILINE).replace("\\\n", " ")
         for line in text.splitlines():
             if line.strip():
-                self.take(*line.strip().split(None, 1))
+                self.apply_instruction(*line.strip().split(None, 1))
 
-    def take(self, instruction, rest):
+    def apply_instruction(self, instruction, arguments):
         match instruction:
             case "FROM":
-                self.begin(re.fullmatch(r"debian:(\w+)-slim", rest)[1])
+                self.bootstrap(re.fullmatch(r"debian:(\w+)-slim", arguments)[1])
             case "COPY":
-                source, target = shlex.split(rest)
+                source, target = shlex.split(arguments)
                 for path in self.context.glob(source):
                     shutil.copy(path, self.root / target.lstrip("/"))
             case "RUN":
-                self.run(rest)
+                self.run(arguments)
             case "USER":
-                self.user = f"{rest}:{rest}"
+                self.user = f"{arguments}:{arguments}"
             case "WORKDIR":
-                self.folder = rest
+                self.workdir = arguments
             case "ENV":
-                self.environment |= dict(word.split("=", 1) for word in shlex.split(rest))
+                self.environment |= dict(word.split("=", 1) for word in shlex.split(arguments))
             case "ENTRYPOINT":
-                self.entrypoint = json.loads(rest)
+                self.entrypoint = json.loads(arguments)
             case "VOLUME" | "EXPOSE":
                 pass
             case _:
-                raise AssertionError(f"{instruction} is not known here")
+                raise AssertionError(f"{instruction} is not supported")
 
-    def begin(self, release):
+    def bootstrap(self, release):
         subprocess.run(["debootstrap", "--variant=minbase", release, self.root, "http://deb.debian.org/debian"], check=True, capture_output=True)
-        # A folder of a test is its user's alone.
+        # pytest creates directories that only their owner can access.
         self.root.chmod(0o755)
-        # Else a package may start its service on this machine.
+        # Keep packages from starting their services on the host.
         (self.root / "usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
         (self.root / "usr/sbin/policy-rc.d").chmod(0o755)
         shutil.copy("/etc/resolv.conf", self.root / "etc/resolv.conf")

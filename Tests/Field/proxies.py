@@ -1,7 +1,7 @@
-"""nginx, HAProxy and Varnish before a cluster, as Debian's packages configure them; each a process of its own on free ports.
+"""Runs nginx, HAProxy and Varnish in front of a cluster, each as a separate process on a free port.
 
-The configurations come out of the manual, where only addresses, ports and the folder of the certificate are changed. `plain` ones are
-those of the packages, and name a node.
+The configurations come from the manual, with only addresses, ports and the certificate directory changed. The `plain` variants use the defaults
+of Debian's packages, and forward to a single node.
 """
 
 import contextlib
@@ -14,7 +14,7 @@ import shutil
 import socket
 import subprocess
 
-from machines import BINARY, PROJECT, until
+from machines import BINARY, PROJECT, wait_until
 
 MANUAL = PROJECT / "Sources/Apus/Documentation.docc/Production.md"
 HOST = "queue.example.com"
@@ -22,53 +22,53 @@ LOGIN = "apus:secret"
 
 
 def free_port():
-    """Below those that the system gives to connections, so that it stays free until its proxy has it."""
+    """Returns a free port below the ephemeral range, so that no outgoing connection takes it before the proxy binds it."""
     while True:
         port = random.randrange(12000, 32000)
-        with socket.socket() as trial, contextlib.suppress(OSError):
-            trial.bind(("127.0.0.1", port))
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
             return port
 
 
-def listens(port):
-    with socket.socket() as trial:
-        return trial.connect_ex(("127.0.0.1", port)) == 0
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 class Cluster:
-    """Three nodes that are told what browsers call them."""
+    """Three nodes that are configured with their public URLs."""
 
     def __init__(self, home, public_urls):
         self.environment = {**os.environ, "APUS_HOME": str(home), "APUS_PUBLIC_URL": ",".join(public_urls)}
-        told = self.run("up", "3", "--ports", "auto", "--slots", "32")
-        self.ports = [int(port) for port in re.findall(r"node-\d+ http://127\.0\.0\.1:(\d+)", told)]
-        assert len(self.ports) == 3, told
+        output = self.run("up", "3", "--ports", "auto", "--slots", "32")
+        self.ports = [int(port) for port in re.findall(r"node-\d+ http://127\.0\.0\.1:(\d+)", output)]
+        assert len(self.ports) == 3, output
 
-    def run(self, *verb):
-        done = subprocess.run([BINARY, *verb], env=self.environment, capture_output=True, text=True, timeout=60, check=False)
-        assert done.returncode == 0, f"{verb}: {done.stdout}{done.stderr}"
-        return done.stdout
+    def run(self, *arguments):
+        result = subprocess.run([BINARY, *arguments], env=self.environment, capture_output=True, text=True, timeout=60, check=False)
+        assert result.returncode == 0, f"{arguments}: {result.stdout}{result.stderr}"
+        return result.stdout
 
 
 class Proxy:
-    """One that runs, and a client of it that is none of ours: curl."""
+    """A running proxy. Requests go through curl, a client that is independent of Apus."""
 
-    def __init__(self, name, folder, port, *, host="127.0.0.1", scheme="http", path=""):
-        self.name, self.folder, self.port = name, folder, port
+    def __init__(self, name, directory, port, *, host="127.0.0.1", scheme="http", path=""):
+        self.name, self.directory, self.port = name, directory, port
         self.url = f"{scheme}://{host}:{port}{path}"
         self.options = ["--resolve", f"{host}:{port}:127.0.0.1"]
         if scheme == "https":
-            self.options += ["--cacert", str(folder / "certificate.pem"), "--user", LOGIN]
+            self.options += ["--cacert", str(directory / "certificate.pem"), "--user", LOGIN]
         self.process = None
 
     def start(self, *command):
-        with open(self.folder / "output", "wb") as output:
-            self.process = subprocess.Popen(command, stdout=output, stderr=output, cwd=self.folder)
-        until(lambda: listens(self.port) or self.process.poll() is not None, f"{self.name} listens")
-        assert self.process.poll() is None, (self.folder / "output").read_text()
+        with open(self.directory / "output", "wb") as output:
+            self.process = subprocess.Popen(command, stdout=output, stderr=output, cwd=self.directory)
+        wait_until(lambda: is_listening(self.port) or self.process.poll() is not None, f"{self.name} listens")
+        assert self.process.poll() is None, (self.directory / "output").read_text()
         return self
 
-    def end(self):
+    def stop(self):
         self.process.terminate()
         try:
             self.process.wait(20)
@@ -77,117 +77,119 @@ class Proxy:
             self.process.wait()
 
     def curl(self, path, *options, body=None):
-        """Status, header and body of the answer."""
-        sent = [] if body is None else ["--json", "@-"]
-        done = subprocess.run(
-            ["curl", "-sS", "--max-time", "100", "--dump-header", "-", *self.options, *sent, *options, self.url + path], input=body,
+        """Returns the status code, the lowercased headers and the body of the response."""
+        body_options = [] if body is None else ["--json", "@-"]
+        result = subprocess.run(
+            ["curl", "-sS", "--max-time", "100", "--dump-header", "-", *self.options, *body_options, *options, self.url + path], input=body,
             capture_output=True, check=False)
-        assert done.returncode == 0, f"{self.name}: {done.stderr.decode()}{done.stdout[:500]!r}"
-        head, answer = b"", done.stdout
-        # One before the last is "100 Continue".
-        while answer.startswith(b"HTTP/"):
-            head, answer = answer.split(b"\r\n\r\n", 1)
-        return int(head.split()[1]), head.decode().lower(), answer
+        assert result.returncode == 0, f"{self.name}: {result.stderr.decode()}{result.stdout[:500]!r}"
+        head, response = b"", result.stdout
+        # Skip interim responses such as "100 Continue".
+        while response.startswith(b"HTTP/"):
+            head, response = response.split(b"\r\n\r\n", 1)
+        return int(head.split()[1]), head.decode().lower(), response
 
-    def ask(self, path, *options, body=None):
-        status, _, answer = self.curl(path, *options, body=None if body is None else json.dumps(body).encode())
-        return status, json.loads(answer)
+    def request(self, path, *options, body=None):
+        status, _, response = self.curl(path, *options, body=None if body is None else json.dumps(body).encode())
+        return status, json.loads(response)
 
 
-def documented(language):
-    """The configurations of the manual in that language."""
+def documented_configs(language):
+    """Returns the manual's code blocks in this language."""
     found = re.findall(rf"^```{language}\n(.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
     assert found, f"the manual has no {language}"
     return found
 
 
-def placed(text, nodes, port, tls_port=None, folder=None):
-    """With other ports, and on loopback only."""
+def adapt_config(text, nodes, port, tls_port=None, directory=None):
+    """Rewrites a configuration to use the test's ports and directory, and to listen only on loopback."""
     ports = {"80": port, "443": tls_port}
     text = re.sub(r"\b(listen |bind :)(80|443)\b", lambda match: f"{match[1].rstrip(':')}127.0.0.1:{ports[match[2]]}", text)
     for number, node in zip((8000, 8001, 8002), nodes, strict=True):
         text = re.sub(rf"\b{number}\b", str(node), text)
-    return text.replace("/etc/ssl/apus", str(folder))
+    return text.replace("/etc/ssl/apus", str(directory))
 
 
-def certify(folder):
+def create_credentials(directory):
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", f"/CN={HOST}", "-addext",
-         f"subjectAltName=DNS:{HOST},IP:127.0.0.1", "-keyout", folder / "key.pem", "-out", folder / "certificate.pem"],
+         f"subjectAltName=DNS:{HOST},IP:127.0.0.1", "-keyout", directory / "key.pem", "-out", directory / "certificate.pem"],
         check=True, capture_output=True)
     name, password = LOGIN.split(":")
     digest = subprocess.run(["openssl", "passwd", "-apr1", password], check=True, capture_output=True, text=True).stdout
-    (folder / "users").write_text(f"{name}:{digest}")
+    (directory / "users").write_text(f"{name}:{digest}")
 
 
-def nginx(proxy, site):
-    """Debian's own file, but for what belongs to a service."""
-    folder = proxy.folder
+def start_nginx(proxy, site):
+    """Starts nginx with Debian's main configuration, changing only the user and the paths that belong to the system service."""
+    directory = proxy.directory
     main = pathlib.Path("/etc/nginx/nginx.conf").read_text()
     for old, new in (
-        (r"^user .*;", "user root;" if os.geteuid() == 0 else ""), (r"^pid .*;", f"pid {folder}/pid;"),
-        (r"(error|access)_log \S+;", rf"\1_log {folder}/\1.log;"), (r"include /etc/nginx/conf\.d/.*;", f"include {folder}/site.conf;"),
-        (r"include /etc/nginx/sites-enabled/.*;", "".join(f"{kind}_temp_path {folder}/{kind};" for kind in ("client_body", "proxy"))),
+        (r"^user .*;", "user root;" if os.geteuid() == 0 else ""), (r"^pid .*;", f"pid {directory}/pid;"),
+        (r"(error|access)_log \S+;", rf"\1_log {directory}/\1.log;"), (r"include /etc/nginx/conf\.d/.*;", f"include {directory}/site.conf;"),
+        (r"include /etc/nginx/sites-enabled/.*;", "".join(f"{kind}_temp_path {directory}/{kind};" for kind in ("client_body", "proxy"))),
     ):
         main, count = re.subn(old, new, main, flags=re.MULTILINE)
         assert count, old
-    (folder / "nginx.conf").write_text(main)
-    (folder / "site.conf").write_text(site)
-    return proxy.start("nginx", "-e", f"{folder}/error.log", "-c", f"{folder}/nginx.conf", "-g", "daemon off;")
+    (directory / "nginx.conf").write_text(main)
+    (directory / "site.conf").write_text(site)
+    return proxy.start("nginx", "-e", f"{directory}/error.log", "-c", f"{directory}/nginx.conf", "-g", "daemon off;")
 
 
-def haproxy(proxy, site):
+def start_haproxy(proxy, site):
     packaged = pathlib.Path("/etc/haproxy/haproxy.cfg").read_text()
-    (proxy.folder / "haproxy.cfg").write_text(packaged[packaged.index("\ndefaults"):] + "\n" + site)
-    return proxy.start("haproxy", "-db", "-f", proxy.folder / "haproxy.cfg")
+    (proxy.directory / "haproxy.cfg").write_text(packaged[packaged.index("\ndefaults"):] + "\n" + site)
+    return proxy.start("haproxy", "-db", "-f", proxy.directory / "haproxy.cfg")
 
 
-def varnish(proxy, site):
-    (proxy.folder / "site.vcl").write_text(site)
+def start_varnish(proxy, site):
+    (proxy.directory / "site.vcl").write_text(site)
     return proxy.start(
-        "varnishd", "-F", "-j", "none", "-n", proxy.folder / "work", "-T", "none", "-a", f"127.0.0.1:{proxy.port}", "-s", "malloc,64m",
-        "-f", proxy.folder / "site.vcl")
+        "varnishd", "-F", "-j", "none", "-n", proxy.directory / "work", "-T", "none", "-a", f"127.0.0.1:{proxy.port}", "-s", "malloc,64m",
+        "-f", proxy.directory / "site.vcl")
 
 
-def missing():
+def missing_programs():
     return [name for name in ("nginx", "haproxy", "varnishd", "chromedriver") if not shutil.which(name)]
 
 
-class Surroundings:
-    """A cluster with each of the proxies before it: as the manual says, and `plain`. That with TLS is the same nginx."""
+class ProxiedCluster:
+    """A cluster behind every proxy, in both the manual's and the `plain` configuration. The `nginx` process also serves `tls`."""
 
-    def __init__(self, folder):
+    def __init__(self, directory):
         self.proxies = {}
         self.cluster = None
         for name in ("nginx", "haproxy", "varnish", "tls", "plain-nginx", "plain-haproxy", "plain-varnish"):
-            place = folder / name
-            place.mkdir()
-            told = {} if name.startswith("plain") else {"host": HOST}
+            proxy_directory = directory / name
+            proxy_directory.mkdir()
+            options = {} if name.startswith("plain") else {"host": HOST}
             if name == "tls":
-                told |= {"scheme": "https", "path": "/apus"}
-                certify(place)
-            self.proxies[name] = Proxy(name, place, free_port(), **told)
+                options |= {"scheme": "https", "path": "/apus"}
+                create_credentials(proxy_directory)
+            self.proxies[name] = Proxy(name, proxy_directory, free_port(), **options)
         try:
-            self.start(folder)
+            self.start(directory)
         except BaseException:
-            self.end()
+            self.stop()
             raise
 
-    def start(self, folder):
-        (folder / "home").mkdir()
-        self.cluster = Cluster(folder / "home", [proxy.url for proxy in self.proxies.values() if HOST in proxy.url])
-        nodes, at = self.cluster.ports, self.proxies
-        nginx(at["nginx"], placed("\n".join(documented("nginx")), nodes, at["nginx"].port, at["tls"].port, at["tls"].folder))
-        haproxy(at["haproxy"], placed(documented("haproxy")[0], nodes, at["haproxy"].port))
-        varnish(at["varnish"], placed(documented("vcl")[0], nodes, at["varnish"].port))
+    def start(self, directory):
+        (directory / "home").mkdir()
+        self.cluster = Cluster(directory / "home", [proxy.url for proxy in self.proxies.values() if HOST in proxy.url])
+        nodes, proxies = self.cluster.ports, self.proxies
+        start_nginx(proxies["nginx"],
+            adapt_config("\n".join(documented_configs("nginx")), nodes, proxies["nginx"].port, proxies["tls"].port, proxies["tls"].directory))
+        start_haproxy(proxies["haproxy"], adapt_config(documented_configs("haproxy")[0], nodes, proxies["haproxy"].port))
+        start_varnish(proxies["varnish"], adapt_config(documented_configs("vcl")[0], nodes, proxies["varnish"].port))
         node = f"127.0.0.1:{nodes[0]}"
-        nginx(at["plain-nginx"], f"server {{ listen 127.0.0.1:{at['plain-nginx'].port}; location / {{ proxy_pass http://{node}; }} }}")
-        haproxy(at["plain-haproxy"], f"listen apus\n    bind 127.0.0.1:{at['plain-haproxy'].port}\n    server node {node}\n")
-        varnish(at["plain-varnish"], pathlib.Path("/etc/varnish/default.vcl").read_text().replace('"8080"', f'"{nodes[0]}"'))
+        start_nginx(
+            proxies["plain-nginx"], f"server {{ listen 127.0.0.1:{proxies['plain-nginx'].port}; location / {{ proxy_pass http://{node}; }} }}")
+        start_haproxy(proxies["plain-haproxy"], f"listen apus\n    bind 127.0.0.1:{proxies['plain-haproxy'].port}\n    server node {node}\n")
+        start_varnish(proxies["plain-varnish"], pathlib.Path("/etc/varnish/default.vcl").read_text().replace('"8080"', f'"{nodes[0]}"'))
 
-    def end(self):
+    def stop(self):
         for proxy in self.proxies.values():
             if proxy.process:
-                proxy.end()
+                proxy.stop()
         if self.cluster:
             self.cluster.run("down", "--wipe")

@@ -1,8 +1,8 @@
-"""Machines whose clocks differ."""
+"""Clock skew between machines."""
 
-from machines import healthy
+from machines import await_healthy
 
-SHIFT = r"""
+CLOCK_AHEAD = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <time.h>
@@ -16,16 +16,16 @@ int clock_gettime(clockid_t id, struct timespec *time) {
 """
 
 
-def test_a_clock_that_is_wrong_is_named(network):
-    changed = network.preload(SHIFT)
+def test_skewed_clock_is_reported_in_a_warning(network):
+    preload = network.preload(CLOCK_AHEAD)
     machines = [network.machine() for _ in range(3)]
     seeds = f"{machines[0].address}:9000"
     nodes = [
-        machine.node("--seeds", seeds, environment=changed if machine.number == 2 else {}) for machine in machines]
-    said = nodes[0].warns("the clock of node-2 is")
-    assert "ahead of most other nodes" in said and said.split(" is ")[1][:4] in ("599s", "600s"), said
+        machine.node("--seeds", seeds, environment=preload if machine.number == 2 else {}) for machine in machines]
+    message = nodes[0].await_warning("the clock of node-2 is")
+    assert "ahead of most other nodes" in message and message.split(" is ")[1][:4] in ("599s", "600s"), message
     assert sum("clock" in warning for warning in nodes[0].warnings) == 1
     nodes[1].kill()
     nodes[1].environment = {}
     nodes[1].start()
-    healthy(nodes)
+    await_healthy(nodes)

@@ -1,4 +1,4 @@
-"""Nodes in containers: what programs leave behind, limits, and nodes that come and go."""
+"""Nodes in containers: orphaned processes, resource limits, and scaling up and down."""
 
 import json
 import os
@@ -8,120 +8,122 @@ import subprocess
 import sys
 
 import pytest
-from containers import Container, ThisSystem, script
+from containers import Container, HostImage, write_script
 from image import Image
-from machines import PROJECT, run, until
+from machines import PROJECT, run, wait_until
 
-# Leaves a child that its end does not wait for, and one that has left its group and ends a little later.
-LEAVING = 'sleep 600 & setsid sleep 0.2 >/dev/null 2>&1 & echo "$1"\n'
+# Leaves two orphans: a long-running child, and a child in another session that exits shortly afterward.
+ORPHANING_SCRIPT = 'sleep 600 & setsid sleep 0.2 >/dev/null 2>&1 & echo "$1"\n'
 
 
 @pytest.fixture(scope="module")
 def image(tmp_path_factory):
-    """That of the Dockerfile, with the package that was built last."""
+    """The image of the project's Dockerfile, with the most recently built package."""
     packages = sorted((PROJECT / ".build/package").glob("apus_*.deb"), key=lambda path: path.stat().st_mtime)
     if not packages or not shutil.which("debootstrap"):
-        pytest.skip("it takes debootstrap, and a package of scripts/package")
+        pytest.skip("requires debootstrap and a package built by scripts/package")
     root = tmp_path_factory.mktemp("image")
     yield Image(PROJECT / "scripts/deploy/Dockerfile", packages[-1].parent, root)
     shutil.rmtree(root, ignore_errors=True)
 
 
-def leave_children_behind(machine, programs, count, **options):
-    script(programs, "leave", LEAVING)
-    script(programs, "refuse", "exit 65\n")
-    node = Container(machine, "--programs", options.pop("inside", programs), "--slots", "16", **options).ready()
+def check_orphans_are_reaped(machine, programs, count, **options):
+    write_script(programs, "leave", ORPHANING_SCRIPT)
+    write_script(programs, "refuse", "exit 65\n")
+    node = Container(machine, "--programs", options.pop("inside", programs), "--slots", "16", **options).await_ready()
     ids = node.submit({"task_type": "exec", "payload": {"program": "refuse"}})
     ids += [id for number in range(count) for id in node.submit({"task_type": "exec", "payload": {"program": "leave", "arguments": [str(number)]}})]
-    results = [until(lambda id=id: (task := node.ask("GET", f"/api/tasks/{id}?wait=20")[1])["status"] in ("completed", "failed") and task, id)
-               for id in ids]
+    results = [
+        wait_until(lambda id=id: (task := node.request("GET", f"/api/tasks/{id}?wait=20")[1])["status"] in ("completed", "failed") and task, id)
+        for id in ids]
     assert "exited with code 65" in json.dumps(results[0]["error"])
-    assert [task["result"] for task in results[1:]] == list(range(count)), "nobody else has taken an exit code"
-    # The first process, the node, and the shell that would end the groups of programs.
-    until(lambda: len(node.processes()) <= 3, lambda: f"only what belongs there is left: {node.processes()}")
+    assert [task["result"] for task in results[1:]] == list(range(count)), "the node received every program's exit code"
+    # Only PID 1, the node, and the shell that kills the programs' process groups may remain.
+    wait_until(lambda: len(node.processes()) <= 3, lambda: f"all orphans are gone: {node.processes()}")
     assert "Z" not in [state for state, _ in node.processes().values()]
     assert node.stop() == 0
 
 
 @pytest.mark.parametrize("count", [100, pytest.param(1000, marks=pytest.mark.long)])
-def test_nothing_is_left_of_programs(network, count):
-    leave_children_behind(network.machine(), network.folder / "programs", count)
+def test_orphaned_processes_are_killed_and_reaped(network, count):
+    check_orphans_are_reaped(network.machine(), network.directory / "programs", count)
 
 
 @pytest.mark.long
-def test_the_image_of_the_dockerfile(network, image):
-    """Its node can be reached, believes the certificates of the system, and collects what programs leave."""
+def test_dockerfile_image_runs_a_working_node(network, image):
+    """Checks that the node is reachable, that the CA bundle is installed, and that orphaned processes are reaped."""
     assert (image.root / "etc/ssl/certs/ca-certificates.crt").stat().st_size > 100_000
-    leave_children_behind(network.machine(), image.root / "programs", 1000, inside="/programs", image=image, data="/var/lib/apus/data")
+    check_orphans_are_reaped(network.machine(), image.root / "programs", 1000, inside="/programs", image=image, data="/var/lib/apus/data")
 
 
-class UnderAShell(ThisSystem):
-    """The node is not the first process; SIGUSR1 to the shell that is has it killed."""
+class ShellWrappedImage(HostImage):
+    """Runs the node under a shell as PID 1. Sending SIGUSR1 to the shell kills the node."""
 
-    entrypoint = ("sh", "-c", '"$@" & trap "kill -9 $!" USR1; while :; do sleep 0.1; done', "sh", *ThisSystem.entrypoint)
+    entrypoint = ("sh", "-c", '"$@" & trap "kill -9 $!" USR1; while :; do sleep 0.1; done', "sh", *HostImage.entrypoint)
 
 
-def test_a_killed_node_takes_along_what_its_programs_have_started(network):
-    programs = script(network.folder / "programs", "long", "sleep 601; echo\n")
-    node = Container(network.machine(), "--programs", programs, image=UnderAShell).ready()
+def test_killing_a_node_kills_the_descendants_of_its_programs(network):
+    programs = write_script(network.directory / "programs", "long", "sleep 601; echo\n")
+    node = Container(network.machine(), "--programs", programs, image=ShellWrappedImage).await_ready()
     node.submit({"task_type": "exec", "payload": {"program": "long"}}, 3)
 
     def sleepers():
         return [command for _, command in node.processes().values() if command == "sleep 601"]
 
-    until(lambda: len(sleepers()) == 3, "they run")
-    os.kill(node.first, signal.SIGUSR1)
-    until(lambda: not sleepers(), lambda: f"nothing of them is left: {node.processes()}")
+    wait_until(lambda: len(sleepers()) == 3, "the programs start")
+    os.kill(node.init_pid, signal.SIGUSR1)
+    wait_until(lambda: not sleepers(), lambda: f"the programs are gone: {node.processes()}")
 
 
 @pytest.mark.parametrize("cpu, processors", [("100000 100000", 1), ("max 100000", 1000)])
-def test_slots_follow_the_processors_of_the_container(network, cpu, processors):
-    node = Container(network.machine(), cpu=cpu).ready()
-    assert node.ask("GET", "/api/scaling")[1]["slots"] == 2 * min(processors, len(os.sched_getaffinity(0)))
+def test_default_slot_count_follows_the_cpu_limit(network, cpu, processors):
+    node = Container(network.machine(), cpu=cpu).await_ready()
+    assert node.request("GET", "/api/scaling")[1]["slots"] == 2 * min(processors, len(os.sched_getaffinity(0)))
 
 
-def test_signals_and_codes_pass_the_first_process(network):
+def test_signals_and_exit_codes_pass_through_pid_1(network):
     machine = network.machine()
-    assert Container(machine).ready().stop(signal.SIGINT) == 0
+    assert Container(machine).await_ready().stop(signal.SIGINT) == 0
     assert Container(machine, "--slots", "0").process.wait(60) == 78
 
 
-def test_as_many_as_are_wanted(network):
-    """`docker compose up --scale node=5`: one volume, two networks, and Redis in one of them. Then three, then five again."""
+def test_cluster_scales_down_and_up_on_a_shared_volume(network):
+    """Emulates `docker compose up --scale node=5` with one volume, two networks and Redis, then scales to three nodes and back to five."""
     run("ip", "-n", network.hub, "link", "add", "front", "type", "bridge")
     machines = [network.machine() for _ in range(5)]
     for number, machine in enumerate(machines, 1):
-        run("ip", "-n", network.hub, "link", "add", f"f{number}", "master", "front", "type", "veth", "peer", "name", "eth1", "netns", machine.space)
-        run("ip", "-n", machine.space, "addr", "add", f"10.61.0.{number}/24", "dev", "eth1")
-        run("ip", "-n", machine.space, "link", "set", "eth1", "up")
-    with open(network.folder / "redis", "wb") as log:
-        redis = ["redis-server", "--bind", "10.77.0.254", "--protected-mode", "no", "--save", "", "--dir", network.folder]
+        run("ip", "-n", network.hub, "link", "add", f"f{number}", "master", "front", "type", "veth", "peer", "name", "eth1", "netns",
+            machine.namespace)
+        run("ip", "-n", machine.namespace, "addr", "add", f"10.61.0.{number}/24", "dev", "eth1")
+        run("ip", "-n", machine.namespace, "link", "set", "eth1", "up")
+    with open(network.directory / "redis", "wb") as log:
+        redis = ["redis-server", "--bind", "10.77.0.254", "--protected-mode", "no", "--save", "", "--dir", network.directory]
         network.start(redis, network.hub, stdout=log)
-    until(lambda: "Ready to accept" in (network.folder / "redis").read_text(), "Redis is ready")
+    wait_until(lambda: "Ready to accept" in (network.directory / "redis").read_text(), "Redis is ready")
 
-    def start(some):
-        return [Container(machine, "--registry", "redis://10.77.0.254", data=network.folder / "volume") for machine in some]
+    def start(selected):
+        return [Container(machine, "--registry", "redis://10.77.0.254", data=network.directory / "volume") for machine in selected]
 
     def names():
         return {node.cluster["answered_by"] for node in nodes}
 
-    def agree():
+    def await_all_healthy():
         for node in nodes:
-            until(lambda: node.is_healthy(len(nodes)), lambda: f"healthy with {len(nodes)}: {node.cluster} {node.log.read_text()[-2000:]}")  # noqa: B023
+            wait_until(lambda: node.is_healthy(len(nodes)), lambda: f"healthy with {len(nodes)}: {node.cluster} {node.log.read_text()[-2000:]}")  # noqa: B023
 
     nodes = start(machines)
-    agree()
-    first = names()
-    assert len(first) == 5
+    await_all_healthy()
+    original_names = names()
+    assert len(original_names) == 5
     assert [node.stop() for node in nodes[3:]] == [0, 0]
     nodes = nodes[:3]
-    agree()
+    await_all_healthy()
     nodes += start(machines[3:])
-    agree()
-    assert names() == first, "who comes takes the folders of those who went"
+    await_all_healthy()
+    assert names() == original_names, "new nodes reuse the data directories of the stopped ones"
 
 
-CROWD = """
+CLIENT_LOAD = """
 import socket, sys, time
 clients = [socket.create_connection((sys.argv[1], 8000)) for _ in range(200)]
 while True:
@@ -133,14 +135,14 @@ while True:
 """
 
 
-def test_few_descriptors(network):
-    """300 slots and 200 clients need more than 1,024: programs wait for each other, and nothing ends."""
-    programs = script(network.folder / "programs", "nap", "sleep 1; echo 1\n")
-    node = Container(network.machine(), "--programs", programs, "--slots", "300", files=1024).ready()
+def test_tasks_and_clients_survive_a_low_descriptor_limit(network):
+    """300 slots and 200 clients need more than 1,024 descriptors, so programs must wait their turn instead of failing."""
+    programs = write_script(network.directory / "programs", "nap", "sleep 1; echo 1\n")
+    node = Container(network.machine(), "--programs", programs, "--slots", "300", files=1024).await_ready()
     assert "ulimit -n" in node.log.read_text()
-    crowd = network.start([sys.executable, "-c", CROWD, node.machine.address], network.hub, stderr=subprocess.PIPE)
+    clients = network.start([sys.executable, "-c", CLIENT_LOAD, node.machine.address], network.hub, stderr=subprocess.PIPE)
     ids = node.submit({"task_type": "exec", "payload": {"program": "nap"}}, 300)
-    node.completed(ids)
-    assert {node.ask("GET", f"/api/tasks/{id}")[1]["attempt"] for id in ids} == {1}
-    assert crowd.poll() is None, crowd.stderr.read()
+    node.await_completed(ids)
+    assert {node.request("GET", f"/api/tasks/{id}")[1]["attempt"] for id in ids} == {1}
+    assert clients.poll() is None, clients.stderr.read()
     assert node.stop() == 0

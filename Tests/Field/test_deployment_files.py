@@ -10,7 +10,7 @@ import urllib.parse
 import urllib.request
 
 import pytest
-from machines import BINARY, PROJECT, run, until
+from machines import BINARY, PROJECT, run, wait_until
 
 yaml = pytest.importorskip("yaml")
 DEPLOY = PROJECT / "scripts/deploy"
@@ -20,8 +20,8 @@ def resources(file, kind):
     return [resource for resource in yaml.safe_load_all((DEPLOY / file).read_text()) if resource["kind"] == kind]
 
 
-(SET,) = resources("kubernetes.yaml", "StatefulSet")
-(CONTAINER,) = SET["spec"]["template"]["spec"]["containers"]
+(STATEFUL_SET,) = resources("kubernetes.yaml", "StatefulSet")
+(CONTAINER,) = STATEFUL_SET["spec"]["template"]["spec"]["containers"]
 # `exec` runs its command here, and `create secret generic NAME --from-literal KEY=VALUE` writes secrets/NAME/KEY.
 KUBECTL = """
 kubectl() {
@@ -36,23 +36,23 @@ kubectl() {
 @pytest.fixture
 def node(network):
     """A node with a cluster key as in the StatefulSet, after the commands at the top of keda.yaml have run."""
-    folder = network.folder
+    directory = network.directory
     (mounted,) = (argument.partition("=")[2] for argument in CONTAINER["args"] if argument.startswith("--cluster-key="))
-    (folder / "cluster-key").write_text(run(BINARY, "key", "new"))
-    (folder / "cluster-key").chmod(0o600)
-    made = network.machine().node("--cluster-key", folder / "cluster-key", "--http", "0.0.0.0:8000")
-    until(lambda: made.ask("GET", "/readyz")[0] == 200, made.log.read_text)
-    assert made.ask("GET", "/api/scaling")[0] == made.ask("GET", "/metrics")[0] == 401
-    (folder / "bin").mkdir()
-    (folder / "bin/apus").symlink_to(BINARY)
+    (directory / "cluster-key").write_text(run(BINARY, "key", "new"))
+    (directory / "cluster-key").chmod(0o600)
+    started = network.machine().node("--cluster-key", directory / "cluster-key", "--http", "0.0.0.0:8000")
+    wait_until(lambda: started.request("GET", "/readyz")[0] == 200, started.log.read_text)
+    assert started.request("GET", "/api/scaling")[0] == started.request("GET", "/metrics")[0] == 401
+    (directory / "bin").mkdir()
+    (directory / "bin/apus").symlink_to(BINARY)
     commands = "\n".join(re.findall(r"(?m)^# (kubectl .*)", (DEPLOY / "keda.yaml").read_text())).replace(mounted, "cluster-key")
-    environment = {"PATH": f"{folder}/bin:{os.environ['PATH']}", "HOME": str(folder)}
-    assert network.start(["sh", "-ec", KUBECTL + commands], made.machine.space, cwd=folder, env=environment).wait(30) == 0
-    return made
+    environment = {"PATH": f"{directory}/bin:{os.environ['PATH']}", "HOME": str(directory)}
+    assert network.start(["sh", "-ec", KUBECTL + commands], started.machine.namespace, cwd=directory, env=environment).wait(30) == 0
+    return started
 
 
 def poll(node, trigger):
-    """What KEDA's scaler `metrics-api` does."""
+    """Emulates one poll by KEDA's `metrics-api` scaler, and returns the value that it reads."""
     metadata = trigger["metadata"]
     assert trigger["type"] == "metrics-api" and metadata["authMode"] == "bearer"
     (authentication,) = (
@@ -62,8 +62,8 @@ def poll(node, trigger):
     url = urllib.parse.urlsplit(metadata["url"])
     (service,) = (service for service in resources("kubernetes.yaml", "Service") if url.hostname.startswith(service["metadata"]["name"] + "."))
     assert url.port in [port["port"] for port in service["spec"]["ports"]]
-    node.environment["APUS_TOKEN"] = (node.network.folder / "secrets" / secret["name"] / secret["key"]).read_text()
-    status, value = node.ask("GET", f"{url.path}?{url.query}".rstrip("?"))
+    node.environment["APUS_TOKEN"] = (node.network.directory / "secrets" / secret["name"] / secret["key"]).read_text()
+    status, value = node.request("GET", f"{url.path}?{url.query}".rstrip("?"))
     assert status == 200, value
     for step in metadata["valueLocation"].split("."):
         if query := re.fullmatch(r'#\((\w+)=="(.*)"\)', step):
@@ -77,10 +77,10 @@ def test_keda_reads_zero_for_an_unused_queue_and_more_after_its_first_task(node)
     triggers = [trigger for scaled in resources("keda.yaml", "ScaledObject") for trigger in scaled["spec"]["triggers"]]
     assert [poll(node, trigger) for trigger in triggers] == [0, 0]
     submit = node.network.start(
-        [BINARY, "submit", "sleep", '{"seconds": 60}', "--queue", "thumbnails", "--node", "http://127.0.0.1:8000"], node.machine.space,
-        env={"PATH": os.environ["PATH"], "APUS_CLUSTER_KEY": (node.network.folder / "cluster-key").read_text()})
+        [BINARY, "submit", "sleep", '{"seconds": 60}', "--queue", "thumbnails", "--node", "http://127.0.0.1:8000"], node.machine.namespace,
+        env={"PATH": os.environ["PATH"], "APUS_CLUSTER_KEY": (node.network.directory / "cluster-key").read_text()})
     assert submit.wait(30) == 0
-    until(lambda: all(poll(node, trigger) >= 1 for trigger in triggers), "both triggers ask for a slot")
+    wait_until(lambda: all(poll(node, trigger) >= 1 for trigger in triggers), "both triggers request a slot")
 
 
 @pytest.mark.skipif(not shutil.which("prometheus"), reason="prometheus is not installed")
@@ -88,26 +88,26 @@ def test_prometheus_scrapes_a_pod_with_its_token(node):
     network, file = node.network, DEPLOY / "prometheus/prometheus-kubernetes.yml"
     (job,) = yaml.safe_load(file.read_text())["scrape_configs"]
     secret = pathlib.Path(job["authorization"]["credentials_file"]).relative_to("/etc/prometheus")
-    job["authorization"]["credentials_file"] = str(network.folder / secret)
+    job["authorization"]["credentials_file"] = str(network.directory / secret)
     # Discovery reports one target for each port of a pod.
     assert job.pop("kubernetes_sd_configs") == [{"role": "pod"}]
-    pod = {f"__meta_kubernetes_pod_label_{name}": value for name, value in SET["spec"]["template"]["metadata"]["labels"].items()}
+    pod = {f"__meta_kubernetes_pod_label_{name}": value for name, value in STATEFUL_SET["spec"]["template"]["metadata"]["labels"].items()}
     job["static_configs"] = [
         {"targets": [f"{node.machine.address}:{port['containerPort']}"],
          "labels": {**pod, "__meta_kubernetes_pod_name": "apus-0", "__meta_kubernetes_pod_container_port_name": port["name"]}}
         for port in CONTAINER["ports"]]
-    (network.folder / "prometheus.yml").write_text(yaml.safe_dump({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
+    (network.directory / "prometheus.yml").write_text(yaml.safe_dump({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
     network.start(
         ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"], network.hub,
-        cwd=network.folder, stderr=subprocess.DEVNULL)
+        cwd=network.directory, stderr=subprocess.DEVNULL)
 
     def scraped():
         try:
-            with network.inside(), urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+            with network.on_bridge(), urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
                     "http://127.0.0.1:9090/api/v1/query?query=up", timeout=5) as response:
                 return json.load(response)["data"]["result"]
         except OSError:
             return None
 
-    (up,) = until(scraped, "Prometheus has scraped")
+    (up,) = wait_until(scraped, "Prometheus has scraped")
     assert (up["metric"]["job"], up["metric"]["instance"], up["value"][1]) == ("apus", "apus-0", "1")

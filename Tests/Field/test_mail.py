@@ -1,4 +1,4 @@
-"""Mail servers as they are: slow, particular about their recipients, and with certificates of their own."""
+"""Realistic SMTP servers: slow, rejecting some recipients, and with self-signed certificates."""
 
 import importlib.util
 import pathlib
@@ -6,11 +6,11 @@ import shutil
 import sys
 
 import pytest
-from machines import run, until
+from machines import run, wait_until
 
-pytestmark = pytest.mark.skipif(not importlib.util.find_spec("aiosmtpd"), reason="it takes aiosmtpd")
+pytestmark = pytest.mark.skipif(not importlib.util.find_spec("aiosmtpd"), reason="requires aiosmtpd")
 
-# Takes a mail after as many seconds as its subject says, and writes that down.
+# Accepts each message after the number of seconds in its subject, and logs both its arrival and its acceptance.
 SERVER = """
 import asyncio, ssl, sys
 from aiosmtpd.controller import Controller
@@ -39,73 +39,75 @@ while True:
 """
 
 
-def certificate(file, key):
+def create_certificate(file, key):
     run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", f"/CN={file.stem}", "-addext",
         "subjectAltName=IP:10.77.0.254", "-keyout", key, "-out", file)
 
 
 @pytest.fixture
 def server(network):
-    """A mail server that has made its certificate itself, and is slow. Returns its address."""
-    folder = network.folder
-    certificate(folder / "own.pem", folder / "key.pem")
-    with open(folder / "mails", "wb") as log:
-        network.start([sys.executable, "-c", SERVER, folder], network.hub, stdout=log)
-    until(lambda: "ready" in mails(network), "the mail server is ready")
+    """Starts a slow SMTP server with a self-signed certificate, and returns its URL."""
+    directory = network.directory
+    create_certificate(directory / "own.pem", directory / "key.pem")
+    with open(directory / "mails", "wb") as log:
+        network.start([sys.executable, "-c", SERVER, directory], network.hub, stdout=log)
+    wait_until(lambda: "ready" in server_log(network), "the mail server is ready")
     return "smtp://10.77.0.254:2525"
 
 
 @pytest.fixture
 def node(network, server):
-    made = network.machine().node("--smtp", server)
-    until(lambda: made.ask("GET", "/readyz")[0] == 200, "the node is ready")
-    return made
+    started = network.machine().node("--smtp", server)
+    wait_until(lambda: started.request("GET", "/readyz")[0] == 200, "the node is ready")
+    return started
 
 
-def mails(network):
-    return (network.folder / "mails").read_text().splitlines()
+def server_log(network):
+    return (network.directory / "mails").read_text().splitlines()
 
 
-def mail(node, seconds, to="ann@example.org"):
+def submit_email(node, seconds, to="ann@example.org"):
     return node.submit({"task_type": "email", "payload": {"to": to, "subject": str(seconds)}})
 
 
-def test_a_slow_server_holds_up_nobody(node):
-    slow = mail(node, 10)
-    until(lambda: "has 10 True" in mails(node.network), "it has the mail, encrypted")
+def test_slow_smtp_server_does_not_block_other_tasks(node):
+    slow = submit_email(node, 10)
+    wait_until(lambda: "has 10 True" in server_log(node.network), "the server receives the message over TLS")
     url = f"http://{node.machine.address}:8000/livez"
-    node.completed(node.submit({"task_type": "http", "payload": {"url": url}}, 10))
-    node.completed(mail(node, 0))
-    assert "takes 10" not in mails(node.network), "all of that was done meanwhile"
-    node.completed(slow)
+    node.await_completed(node.submit({"task_type": "http", "payload": {"url": url}}, 10))
+    node.await_completed(submit_email(node, 0))
+    assert "takes 10" not in server_log(node.network), "the other tasks finished before the slow message"
+    node.await_completed(slow)
 
 
 @pytest.mark.long
-def test_a_mail_that_takes_a_minute_is_sent_once(node):
-    (id,) = mail(node, 65)
-    node.completed([id], 120)
-    assert node.ask("GET", f"/api/tasks/{id}")[1]["attempt"] == 1
-    assert mails(node.network) == ["ready", "has 65 True", "takes 65"]
+def test_email_that_takes_over_a_minute_is_sent_once(node):
+    (id,) = submit_email(node, 65)
+    node.await_completed([id], 120)
+    assert node.request("GET", f"/api/tasks/{id}")[1]["attempt"] == 1
+    assert server_log(node.network) == ["ready", "has 65 True", "takes 65"]
 
 
-def test_what_the_server_says_of_a_recipient_is_told(node):
-    (id,) = mail(node, 0, "nobody@example.org")
-    task = until(lambda: (task := node.ask("GET", f"/api/tasks/{id}?wait=5")[1])["status"] == "failed" and task, "it fails for good")
+def test_recipient_rejection_appears_in_the_task_error(node):
+    (id,) = submit_email(node, 0, "nobody@example.org")
+    task = wait_until(
+        lambda: (task := node.request("GET", f"/api/tasks/{id}?wait=5")[1])["status"] == "failed" and task, "the task fails permanently")
     assert "550 5.1.1 no such user here (nobody@example.org)" in task["error"]["message"]
 
 
 @pytest.mark.parametrize(("option", "is_sent"), [("own.pem", True), ("other.pem", False)])
-def test_a_ca_file_replaces_the_authorities_of_the_system(network, server, option, is_sent):
+def test_ca_file_replaces_the_system_trust_store(network, server, option, is_sent):
     machine = network.machine()
     # `ip netns exec` mounts this over /etc/ssl, so only this machine's system trusts the server.
-    trusted = pathlib.Path("/etc/netns", machine.space, "ssl/certs")
+    trusted = pathlib.Path("/etc/netns", machine.namespace, "ssl/certs")
     trusted.mkdir(parents=True)
-    shutil.copy(network.folder / "own.pem", trusted)
+    shutil.copy(network.directory / "own.pem", trusted)
     run("openssl", "rehash", trusted)
-    certificate(network.folder / "other.pem", network.folder / "other.key")
-    node = machine.node("--smtp", f"{server}?ca={network.folder / option}")
-    until(lambda: node.ask("GET", "/readyz")[0] == 200, "the node is ready")
+    create_certificate(network.directory / "other.pem", network.directory / "other.key")
+    node = machine.node("--smtp", f"{server}?ca={network.directory / option}")
+    wait_until(lambda: node.request("GET", "/readyz")[0] == 200, "the node is ready")
     (id,) = node.submit({"task_type": "email", "payload": {"to": "ann@example.org", "subject": "0"}, "max_retries": 0})
-    task = until(lambda: (task := node.ask("GET", f"/api/tasks/{id}?wait=5")[1])["status"] in ("completed", "failed") and task, "it ends")
-    assert ("takes 0" in mails(network)) == is_sent
+    task = wait_until(
+        lambda: (task := node.request("GET", f"/api/tasks/{id}?wait=5")[1])["status"] in ("completed", "failed") and task, "the task finishes")
+    assert ("takes 0" in server_log(network)) == is_sent
     assert is_sent or "only the certificates in" in task["error"]["message"]

@@ -7,7 +7,7 @@ import subprocess
 import time
 
 import pytest
-from machines import Network, healthy, until
+from machines import Network, await_healthy, wait_until
 
 STALL_SECONDS = 14
 # `inner` is an ext4 file system on a loop device whose image lies in `outer`, so freezing `outer` stalls that device. The script
@@ -23,10 +23,10 @@ while read -r action; do fsfreeze "--$action" outer && echo done || exit; done
 
 
 class Disk:
-    def __init__(self, folder, script):
-        self.path, self.script = folder / "inner", script
+    def __init__(self, directory, script):
+        self.path, self.script = directory / "inner", script
 
-    def tell(self, action):
+    def run_fsfreeze(self, action):
         print(action, file=self.script.stdin, flush=True)
         assert self.script.stdout.readline() == "done\n"
 
@@ -36,7 +36,7 @@ class Disk:
         # Writeback also write-protects shared mappings, so that the next store to one needs the file system.
         subprocess.run(["sync", "--file-system", self.path], check=True)
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            self.tell("freeze")
+            self.run_fsfreeze("freeze")
             try:
                 for file in self.path.glob("*/*"):
                     os.utime(file)
@@ -44,7 +44,7 @@ class Disk:
                 yield
                 assert not commit.done(), "the device did not stall"
             finally:
-                self.tell("unfreeze")
+                self.run_fsfreeze("unfreeze")
 
 
 @pytest.fixture
@@ -62,9 +62,9 @@ def test_a_node_with_a_stalled_disk_stays_alive(disk, tmp_path):
         machines = [network.machine() for _ in range(3)]
         seeds = f"{machines[0].address}:9000"
         nodes = [machine.node("--seeds", seeds, data=disk.path / "data" if machine.number == 2 else None) for machine in machines]
-        healthy(nodes)
+        await_healthy(nodes)
         for node in nodes:
-            node.completed(node.submit({"task_type": "noop"}, 10))
+            node.await_completed(node.submit({"task_type": "noop"}, 10))
         logged = [len(node.log.read_text()) for node in nodes]
         # These start at the stalled node: `noop` on its event loop, `process` on its thread pool.
         tasks = [{"task_type": "noop"}, {"task_type": "process", "payload": "text"}]
@@ -75,10 +75,10 @@ def test_a_node_with_a_stalled_disk_stays_alive(disk, tmp_path):
             begin = time.monotonic()
             while (now := time.monotonic()) < begin + STALL_SECONDS:
                 if not submissions and now > begin + 1:
-                    submissions = [clients.submit(node.ask, "POST", "/api/tasks", task) for node in nodes for task in tasks * 4]
-                status, _ = nodes[1].ask("GET", "/livez", seconds=STALL_SECONDS)
+                    submissions = [clients.submit(node.request, "POST", "/api/tasks", task) for node in nodes for task in tasks * 4]
+                status, _ = nodes[1].request("GET", "/livez", seconds=STALL_SECONDS)
                 slowest = max(slowest, time.monotonic() - now)
-                assert status == 200, f"/livez did not answer within {slowest:.1f} s"
+                assert status == 200, f"/livez did not respond within {slowest:.1f} s"
                 # The polling interval.
                 time.sleep(0.05)
         print(f"the slowest /livez took {slowest:.3f} s")
@@ -87,7 +87,7 @@ def test_a_node_with_a_stalled_disk_stays_alive(disk, tmp_path):
         # A submission that needs the stalled disk may time out.
         responses = [submission.result() for submission in submissions]
         assert {status for status, _ in responses} <= {202, 504}, responses
-        nodes[0].completed(delayed + [body["id"] for status, body in responses if status == 202])
-        until(lambda: nodes[1].ask("POST", "/api/tasks", tasks[0])[0] == 202, "the node accepts tasks again")
+        nodes[0].await_completed(delayed + [body["id"] for status, body in responses if status == 202])
+        wait_until(lambda: nodes[1].request("POST", "/api/tasks", tasks[0])[0] == 202, "the node accepts tasks again")
         for node, start in zip(nodes, logged, strict=True):
             assert "member dead" not in node.log.read_text()[start:]

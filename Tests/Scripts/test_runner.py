@@ -13,7 +13,7 @@ def shell(name, script, **options):
     return Step(name, ["sh", "-ec", script], **options)
 
 
-def test_a_failure_is_reported_and_skips_only_what_depends_on_it(tmp_path, capsys):
+def test_failure_is_reported_and_skips_only_dependent_steps(tmp_path, capsys):
     runner = Runner(tmp_path, jobs=2)
     runner.run([shell("broken", "echo 'error: the cause'; exit 3"), shell("dependent", "true", after=("broken",)), shell("other", "true")])
     report.print_summary(runner)
@@ -22,13 +22,13 @@ def test_a_failure_is_reported_and_skips_only_what_depends_on_it(tmp_path, capsy
     assert "skipped dependent" in output and "error: the cause" in output and "all passed" not in output
 
 
-def test_a_step_that_hangs_fails(tmp_path):
+def test_hanging_step_fails_after_its_timeout(tmp_path):
     runner = Runner(tmp_path, jobs=1)
     runner.run([shell("hanging", "tail -f /dev/null", timeout_seconds=1)])
     assert runner.failed
 
 
-def test_waiting_steps_overlap(tmp_path):
+def test_waiting_steps_run_concurrently(tmp_path):
     """Each end of a named pipe blocks until the other is open."""
     runner = Runner(tmp_path, jobs=2)
     pipe = tmp_path / "pipe"
@@ -39,13 +39,13 @@ def test_waiting_steps_overlap(tmp_path):
 
 def test_locked_and_timed_steps_do_not_overlap(tmp_path, monkeypatch):
     runner = Runner(tmp_path, jobs=4)
-    together = set()
+    concurrent_sets = set()
     collect = runner._collect
 
     def observe():
-        together.add(frozenset(each.step.name for each in runner._running))
+        concurrent_sets.add(frozenset(each.step.name for each in runner._running))
         return collect()
 
     monkeypatch.setattr(runner, "_collect", observe)
     runner.run([shell("a", "true", lock="ports"), shell("b", "true", lock="ports"), shell("timed", "true", load=Load.TIMED), shell("c", "true")])
-    assert together == {frozenset([name]) for name in ("a", "b", "timed", "c")}
+    assert concurrent_sets == {frozenset([name]) for name in ("a", "b", "timed", "c")}

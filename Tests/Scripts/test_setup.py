@@ -1,4 +1,4 @@
-"""`scripts/setup` names what is too old. The real pkg-config reads descriptions of older libraries."""
+"""Tests that `scripts/setup` reports outdated dependencies. The real pkg-config reads fake descriptions of older libraries."""
 
 import os
 import pathlib
@@ -16,21 +16,21 @@ def run_setup(directory, **versions):
     return subprocess.run([PROJECT / "scripts/setup", "--quiet"], env=environment, capture_output=True, text=True, timeout=120, check=False)
 
 
-def test_every_outdated_library_is_named(tmp_path):
-    done = run_setup(tmp_path, libcurl="7.86.0", vips="8.9.2")
-    assert done.returncode == 1
-    assert "libcurl 7.86.0 is too old; Apus needs 7.87 or later" in done.stderr
-    assert "vips 8.9.2 is too old; Apus needs 8.13 or later" in done.stderr
+def test_every_outdated_library_is_reported(tmp_path):
+    result = run_setup(tmp_path, libcurl="7.86.0", vips="8.9.2")
+    assert result.returncode == 1
+    assert "libcurl 7.86.0 is too old; Apus needs 7.87 or later" in result.stderr
+    assert "vips 8.9.2 is too old; Apus needs 8.13 or later" in result.stderr
 
 
 @pytest.mark.parametrize("version", ["7.87", "7.87.0", "7.100.1", "8.14.1-DEV"])
 def test_the_minimum_and_later_versions_are_accepted(tmp_path, version):
-    done = run_setup(tmp_path, libcurl=version)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    result = run_setup(tmp_path, libcurl=version)
+    assert (result.returncode, result.stdout, result.stderr) == (0, "", "")
 
 
-def test_an_outdated_toolchain_is_named(tmp_path):
+def test_outdated_swift_toolchain_is_reported(tmp_path):
     (tmp_path / "swiftc").write_text("#!/bin/sh\necho 'Swift version 6.1.2 (swift-6.1.2-RELEASE)'\n")
     (tmp_path / "swiftc").chmod(0o755)
-    done = run_setup(tmp_path)
-    assert done.returncode == 1 and "Swift 6.1.2 is too old" in done.stderr
+    result = run_setup(tmp_path)
+    assert result.returncode == 1 and "Swift 6.1.2 is too old" in result.stderr

@@ -6,9 +6,9 @@
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
-// These are macros of OpenSSL, which Swift does not see. Each returns 1 if it has worked.
+// Wrappers for OpenSSL macros, which Swift cannot import. Each returns 1 on success.
 
-// Sets what all contexts have in common, whatever the system's openssl.cnf says.
+// Applies the settings that all TLS contexts share, overriding the system's openssl.cnf.
 static inline int apus_tls_prepare(SSL_CTX *context, int lowest_version, const char *groups) {
     SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_NO_COMPRESSION);
     SSL_CTX_clear_options(context, SSL_OP_ALLOW_NO_DHE_KEX);

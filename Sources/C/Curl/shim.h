@@ -14,7 +14,7 @@ static const long apus_curl_tls_optional = CURLUSESSL_TRY;
 static const long apus_curl_tls_required = CURLUSESSL_ALL;
 static const long apus_curl_http_1_1 = CURL_HTTP_VERSION_1_1;
 
-/* What Swift cannot call: variadic functions. */
+/* Wrappers for variadic functions, which Swift cannot call. */
 
 static inline CURLcode apus_curl_set_long(CURL *easy, CURLoption option, long value) {
     return curl_easy_setopt(easy, option, value);
@@ -45,14 +45,15 @@ static inline CURLcode apus_curl_set_opener(CURL *easy, curl_opensocket_callback
     return curl_easy_setopt(easy, CURLOPT_OPENSOCKETFUNCTION, callback);
 }
 
-/* `progress` is called about once a second, and ends the transfer by 1; `dialogue` gets what goes to and fro. */
-static inline void apus_curl_watch_transfer(CURL *easy, curl_xferinfo_callback progress, curl_debug_callback dialogue,
+/* Installs two callbacks. `progress` runs about once per second, and aborts the transfer by returning 1. `trace` receives the
+   data that is sent and received. */
+static inline void apus_curl_watch_transfer(CURL *easy, curl_xferinfo_callback progress, curl_debug_callback trace,
                                             void *data) {
     curl_easy_setopt(easy, CURLOPT_NOPROGRESS, 0L);
     curl_easy_setopt(easy, CURLOPT_XFERINFOFUNCTION, progress);
     curl_easy_setopt(easy, CURLOPT_XFERINFODATA, data);
     curl_easy_setopt(easy, CURLOPT_VERBOSE, 1L);
-    curl_easy_setopt(easy, CURLOPT_DEBUGFUNCTION, dialogue);
+    curl_easy_setopt(easy, CURLOPT_DEBUGFUNCTION, trace);
     curl_easy_setopt(easy, CURLOPT_DEBUGDATA, data);
 }
 
@@ -70,16 +71,16 @@ static inline CURLMcode apus_curl_watch(CURLM *multi, curl_socket_callback socke
     return curl_multi_setopt(multi, CURLMOPT_TIMERDATA, data);
 }
 
-/* Connections at a time, also those that are kept for later. */
+/* Limits the number of open connections, including idle ones. */
 static inline void apus_curl_limit(CURLM *multi, long connections) {
     curl_multi_setopt(multi, CURLMOPT_MAX_TOTAL_CONNECTIONS, connections);
 }
 
-/* The next exchange that has ended, and how; NULL if there is none. */
+/* Returns the next finished transfer and stores its outcome in `result`. Returns NULL if there is none. */
 static inline CURL *apus_curl_next_done(CURLM *multi, CURLcode *result) {
-    int rest;
+    int remaining;
     CURLMsg *message;
-    while ((message = curl_multi_info_read(multi, &rest))) {
+    while ((message = curl_multi_info_read(multi, &remaining))) {
         if (message->msg != CURLMSG_DONE) continue;
         *result = message->data.result;
         return message->easy_handle;
@@ -96,24 +97,24 @@ static inline int apus_has_more_input(z_stream *stream) {
     return stream->avail_in > 0;
 }
 
-/* Unpacks gzip or deflate into `room`, and returns how many bytes came out; -1: it is neither. Of what breaks off, or has no room,
- * the beginning is there. `is_cut` says whether there was more. */
-static inline long apus_unpack(const uint8_t *packed, size_t count, uint8_t *room, size_t size, int *is_cut) {
-    /* Some send deflate without the head that it is to have. */
-    const int forms[] = {15 + 32, -15};
-    for (int form = 0; form < 2; form++) {
-        z_stream stream = {.next_in = (uint8_t *)packed, .avail_in = (uInt)count, .next_out = room, .avail_out = (uInt)size};
-        if (inflateInit2(&stream, forms[form]) != Z_OK) return -1;
+/* Decompresses gzip or deflate data into `output`. Returns the number of bytes written, or -1 for any other format. If the input
+   is incomplete or the output is too small, writes as much as possible and sets `is_truncated`. */
+static inline long apus_unpack(const uint8_t *input, size_t count, uint8_t *output, size_t size, int *is_truncated) {
+    /* Some servers send raw deflate data, without the zlib header. */
+    const int window_bits[] = {15 + 32, -15};
+    for (int attempt = 0; attempt < 2; attempt++) {
+        z_stream stream = {.next_in = (uint8_t *)input, .avail_in = (uInt)count, .next_out = output, .avail_out = (uInt)size};
+        if (inflateInit2(&stream, window_bits[attempt]) != Z_OK) return -1;
         int code = inflate(&stream, Z_SYNC_FLUSH);
-        /* Without a head anything may look like the beginning of some. */
-        int is_recognized = code == Z_STREAM_END || (form == 0 && code != Z_DATA_ERROR && code != Z_NEED_DICT);
+        /* Raw deflate has no header to recognize it by, so only a complete stream counts. */
+        int is_recognized = code == Z_STREAM_END || (attempt == 0 && code != Z_DATA_ERROR && code != Z_NEED_DICT);
         /* A gzip body is a series of members (RFC 1952, section 2.2). */
-        while (form == 0 && code == Z_STREAM_END && apus_has_more_input(&stream)) {
+        while (attempt == 0 && code == Z_STREAM_END && apus_has_more_input(&stream)) {
             inflateReset(&stream);
             code = inflate(&stream, Z_SYNC_FLUSH);
         }
         inflateEnd(&stream);
-        *is_cut = code != Z_STREAM_END;
+        *is_truncated = code != Z_STREAM_END;
         if (is_recognized) return (long)(size - stream.avail_out);
     }
     return -1;

@@ -13,15 +13,15 @@
 
 #include "ring.h"
 
-/* What Swift cannot call: variadic functions and the macros of control messages. */
+/* Wrappers for variadic functions and control message macros, which Swift cannot use. */
 
-/* Names the calling thread; the system keeps 15 bytes. */
+/* Names the calling thread. The kernel truncates the name to 15 bytes. */
 static inline void apus_name_thread(const char *name) {
     prctl(PR_SET_NAME, name, 0, 0, 0);
 }
 
-/* Takes one entry off a UDP socket's error queue. Returns its errno and to whom the datagram was sent that it is
-   about (family AF_UNSPEC if the kernel does not say), or 0 if the queue is empty. */
+/* Removes one entry from a UDP socket's error queue, and returns its errno, or 0 if the queue is empty. `destination` receives
+   the address of the failed datagram, with the family AF_UNSPEC if the kernel does not report it. */
 static inline int apus_take_socket_error(int fd, struct sockaddr_storage *destination) {
     char control[512];
     struct msghdr message = {0};
@@ -42,16 +42,16 @@ static inline int apus_take_socket_error(int fd, struct sockaddr_storage *destin
     return EIO;
 }
 
-/* glibc declares it for _GNU_SOURCE only, which the module of its headers is built without. */
+/* glibc declares fallocate only with _GNU_SOURCE, which its Clang module is built without. */
 extern int fallocate(int fd, int mode, off_t offset, off_t length);
 
-/* Each of the two names means the other one's file afterwards. 0, or -1 and errno: EINVAL where the file system cannot. */
+/* Atomically swaps two paths. Returns 0, or -1 with errno set, which is EINVAL if the file system lacks support. */
 extern int renameat2(int olddir, const char *oldpath, int newdir, const char *newpath, unsigned int flags);
 static inline int apus_exchange(const char *one, const char *other) {
     return renameat2(AT_FDCWD, one, AT_FDCWD, other, 1 << 1);
 }
 
-/* Reserves room on the disk from the file's begin on; its length stays. 0, or -1 and errno. */
+/* Preallocates disk space for the first `length` bytes without changing the file's size. Returns 0, or -1 with errno set. */
 static inline int apus_reserve(int fd, off_t length) {
     return fallocate(fd, FALLOC_FL_KEEP_SIZE, 0, length);
 }

@@ -3,27 +3,30 @@
 #include <stdbool.h>
 #include <sys/types.h>
 
-/// Makes a pipe, to read from the first end. No other program inherits it. Returns -1, with errno, if it cannot.
+/// Creates a close-on-exec pipe, whose read end is `ends[0]`. Returns -1 and sets errno on failure.
 int child_pipe(int ends[2]);
 
-/// Starts a program that does not outlive the thread that calls this: the kernel ends it with SIGKILL, even if this
-/// process is killed. Not so what it starts itself. It leads a process group of its own.
+/// Starts a program as the leader of a new process group.
 ///
-/// - descriptors: its 0, 1, 2 and 3; it inherits no others.
-/// - stays: it outlives that thread, and this process, too.
+/// The kernel sends the program SIGKILL when the calling thread exits, even if this process is killed. That does not extend to
+/// the program's own children.
 ///
-/// Returns its id; or -1, with errno: why it could not be started.
+/// - descriptors: Become the program's descriptors 0 to 3. It inherits no others.
+/// - detached: Lets the program outlive the calling thread and this process.
+///
+/// Returns the process ID, or -1 with errno set if the program could not be started.
 pid_t child_start(
-    const char *path, char *const arguments[], char *const environment[], const char *folder, const int descriptors[4],
-    bool stays);
+    const char *path, char *const arguments[], char *const environment[], const char *directory, const int descriptors[4],
+    bool detached);
 
-/// Whether the program has ended. It keeps its id until `child_end`, so that nobody else gets its group's.
+/// Returns whether the program has exited. It is not reaped until `child_end`, so its process group ID cannot be reused.
 bool child_has_ended(pid_t child);
 
-/// Ends what is left of a program's group, waits for the program itself, and returns its status as `waitpid` has it.
+/// Kills the program and its process group, reaps the program, and returns its `waitpid` status.
 int child_end(pid_t child);
 
-/// Called before anything else, while there is one thread: the first process of a container (id 1) gets the processes that
-/// others leave behind, and has to collect them when they end. It does only that, hands signals on, and ends as its one child
-/// does. This returns in the child, which is the program; and at once in any other process.
+/// Acts as an init process if this process is PID 1, as in a container. Call it first, while there is only one thread.
+///
+/// PID 1 inherits orphaned processes and must reap them. This function therefore forks, and returns only in the child. The parent
+/// reaps orphans, forwards signals, and exits with the child's status. In any other process it returns immediately.
 void child_settle(void);

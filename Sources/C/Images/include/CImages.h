@@ -1,6 +1,5 @@
-// What the image handler needs of libvips, with a fixed number of arguments: libvips' own functions are variadic,
-// which Swift cannot call. Every function may be called from any thread, and returns with nothing left to free but the
-// bytes of an `images_output`.
+// A wrapper around libvips for the image handler, because Swift cannot call libvips' variadic functions. All functions are
+// thread-safe. The caller has to free only the bytes of an `images_output`.
 
 #ifndef CIMAGES_H
 #define CIMAGES_H
@@ -10,13 +9,13 @@
 
 typedef enum {
     IMAGES_OK = 0,
-    // No loader that is allowed knows the format.
+    // No allowed loader recognizes the format.
     IMAGES_UNSUPPORTED = 1,
-    // The bytes begin like an image, and go wrong later.
+    // The format was recognized, but the data is corrupt.
     IMAGES_DAMAGED = 2,
-    // `is_cancelled` said so.
+    // `is_cancelled` returned true.
     IMAGES_CANCELLED = 3,
-    // libvips cannot work: it did not start, or had no memory.
+    // libvips could not be started, or ran out of memory.
     IMAGES_FAILED = 4,
 } images_status;
 
@@ -28,26 +27,26 @@ typedef enum {
 
 enum { IMAGES_MESSAGE_BYTES = 256 };
 
-// What the first bytes say. Nothing is decoded for it.
+// Image properties that are read from the header, without decoding any pixels.
 typedef struct {
-    // As stored: before `orientation` is applied.
+    // The stored size, before `orientation` is applied.
     int width;
     int height;
-    // EXIF's: 1 to 8.
+    // The EXIF orientation, from 1 to 8.
     int orientation;
 } images_header;
 
 typedef struct {
-    // The size to scale to, after the orientation is applied. Proportions are the caller's affair.
+    // The size to scale to, after the orientation is applied. The caller is responsible for the aspect ratio.
     int width;
     int height;
-    // What is cut out of the middle of that; the same as above for all of it.
+    // The size of the centered crop. Equal to the scaled size for no cropping.
     int crop_width;
     int crop_height;
     images_format format;
-    // 1 to 100; PNG has none.
+    // From 1 to 100. Ignored for PNG.
     int quality;
-    // Asked now and then, on threads of libvips.
+    // Polled during rendering, on libvips' threads.
     bool (*is_cancelled)(void *context);
     void *context;
 } images_order;
@@ -60,14 +59,14 @@ typedef struct {
     int height;
 } images_output;
 
-// Loads and starts libvips once for the process; cheap when repeated. Only loaders for JPEG, PNG, WebP and GIF stay usable.
+// Loads and initializes libvips, with only the JPEG, PNG, WebP and GIF loaders enabled. Later calls are cheap.
 images_status images_start(char message[IMAGES_MESSAGE_BYTES]);
 
 images_status images_probe(
     const void *bytes, size_t length, images_header *header, char message[IMAGES_MESSAGE_BYTES]);
 
-// Decodes, turns upright, converts to sRGB, scales, crops and encodes without metadata. The caller has checked by
-// `images_probe` that the image is not too large. JPEG has no transparency: it is laid on white.
+// Decodes, orients, converts to sRGB, scales, crops, and encodes without metadata. The caller must first check the image's size
+// with `images_probe`. For JPEG output, transparent areas become white.
 images_status images_render(
     const void *bytes, size_t length, const images_order *order, images_output *output,
     char message[IMAGES_MESSAGE_BYTES]);
