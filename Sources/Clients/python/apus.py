@@ -132,7 +132,7 @@ KEY_CONFLICT = "#key-conflict"
 # apus/errors.py
 
 class Failure(Exception):
-    """Raised by a task function to say whether and when its task is retried. Any other exception is retried by the task's policy.
+    """Raised by a task function to control whether and when its task is retried. Any other exception is retried by the task's policy.
 
     `retry_after` is in seconds or a `timedelta`, and is capped at one day.
     """
@@ -464,7 +464,7 @@ _GENERAL_FIX = "Annotate its exact type, make validators, serializers and __post
 
 
 class _Strictness(enum.Enum):
-    #: Ignores excluded fields, with which a model says what its output must not have.
+    #: Ignores excluded fields, which a model deliberately omits from its output.
     RESULT = enum.auto()
     ARGUMENT = enum.auto()
     #: Also compares `model_fields_set`.
@@ -643,7 +643,7 @@ def model_encodings(model: typing.Any, path: str) -> collections.abc.Iterator[ty
     try:
         data = dump()
     except (TypeError, ValueError) as error:
-        # pydantic does not say which field it could not serialize.
+        # pydantic does not report which field it could not serialize.
         for name in type(model).model_fields:
             try:
                 dump(include={name})
@@ -1857,7 +1857,7 @@ class RetryingTransport(NodeList):
                 if not failure and is_idempotent:
                     # The time in a long poll that broke off must not use up the time for the failover.
                     deadline = min(deadline + min(wait, now - started), hard_deadline)
-                # An attempt that the deadline cut short says less about the cause than the failure before it.
+                # An attempt that the deadline cut short reveals less about the cause than the failure before it.
                 failure = failure if failure and timed_out and attempt_timeout.limit < FAILOVER_SECONDS else error
             else:
                 if is_quick and not wait:
@@ -5522,7 +5522,7 @@ def format_error(error: BaseException, app: str) -> str:
     head, cause = one_line(error, 300), _root_cause(error)
     if cause is not error:
         head = f"{head} [{one_line(f'{type(cause).__name__}: {safe_text(cause)}', 200).removesuffix(':')}]".lstrip()
-    # A group is raised where its members are awaited, which says little.
+    # A group is raised where its members are awaited, which rarely explains the failure.
     if location := (group_members(error) and _error_location(cause)) or _error_location(error):
         head += f"\n  at {location}" + (f", {one_line(app, 128)}" if app.strip() else "")
     return f"{head}\n\n{truncate_middle(_format_traceback(error), MAX_ERROR_BYTES - len(head.encode()) - 2)}"
@@ -5590,7 +5590,7 @@ class FailedAttempt(typing.NamedTuple):
     task_id: str
     task_type: str
     number: int
-    #: None if the node is too old to say whether this was the last attempt.
+    #: None if the node is too old to report whether this was the last attempt.
     is_final: bool | None
     reason: str
 
@@ -5788,7 +5788,7 @@ class Job:
         if not self.has_logged_timeout:
             self.has_logged_timeout = True
             document = timeout_error(self.task)
-            # An error tracker names the event after the exception, and `CancelledError` would not say why.
+            # An error tracker names the event after the exception, and `CancelledError` would hide the cause.
             timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
             FailedAttempt.of(self.task, document).write(timeout, stack)
 

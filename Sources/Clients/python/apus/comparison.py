@@ -1,6 +1,6 @@
 """Compares a value with the copy that deserialization produces, and reports the first field that differs.
 
-`==` is not enough: it ignores attributes outside of a dataclass's fields, rejects NaN, and does not say which field differs. It is also too
+`==` is not enough: it ignores attributes outside of a dataclass's fields, rejects NaN, and does not report which field differs. It is also too
 strict for the conversions that the manual lists, such as a tuple that arrives as a list.
 """
 
@@ -23,7 +23,7 @@ _GENERAL_FIX = "Annotate its exact type, make validators, serializers and __post
 
 
 class _Strictness(enum.Enum):
-    #: Ignores excluded fields, with which a model says what its output must not have.
+    #: Ignores excluded fields, which a model deliberately omits from its output.
     RESULT = enum.auto()
     ARGUMENT = enum.auto()
     #: Also compares `model_fields_set`.

@@ -9,7 +9,7 @@ from apus.limits import KEY_CONFLICT
 
 
 class Failure(Exception):
-    """Raised by a task function to say whether and when its task is retried. Any other exception is retried by the task's policy.
+    """Raised by a task function to control whether and when its task is retried. Any other exception is retried by the task's policy.
 
     `retry_after` is in seconds or a `timedelta`, and is capped at one day.
     """

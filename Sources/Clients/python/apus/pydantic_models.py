@@ -87,7 +87,7 @@ def model_encodings(model: typing.Any, path: str) -> collections.abc.Iterator[ty
     try:
         data = dump()
     except (TypeError, ValueError) as error:
-        # pydantic does not say which field it could not serialize.
+        # pydantic does not report which field it could not serialize.
         for name in type(model).model_fields:
             try:
                 dump(include={name})

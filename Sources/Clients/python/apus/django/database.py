@@ -113,7 +113,7 @@ def _roll_back(connection: Connection, depth: int | None) -> None:
 
 
 def _in_transaction(connection: Connection) -> bool:
-    """Asks the driver, because Django does not know about a raw `BEGIN`."""
+    """Queries the driver, because Django does not know about a raw `BEGIN`."""
     if connection.vendor == "postgresql" and connection.connection is not None:
         # libpq's PQTRANS_INTRANS and PQTRANS_INERROR.
         return connection.connection.info.transaction_status in (2, 3)

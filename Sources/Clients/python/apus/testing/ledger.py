@@ -350,7 +350,7 @@ class Ledger:
         self.on_ended(task)
 
     def cancel(self, task: Task) -> bool:
-        """Returns False if the task is running and has only been asked to stop."""
+        """Returns False if the task is running, in which case its cancellation is only requested."""
         if task.status != "processing":
             self.end(task, "cancelled")
             return True

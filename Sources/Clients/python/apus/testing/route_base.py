@@ -74,7 +74,7 @@ class RouteBase:
             self.awaited = task
 
     def cancel(self, task: Task) -> bool:
-        """Returns False if the task is running and has only been asked to stop."""
+        """Returns False if the task is running, in which case its cancellation is only requested."""
         if task.role == "root":
             self.workflows.cancel(self.workflows.all[task.id])
             return False

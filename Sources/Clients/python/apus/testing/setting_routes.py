@@ -56,9 +56,9 @@ class SettingRoutes(RouteBase):
 
     def _settings(self, name: str) -> JSON:
         settings: JSON = {"paused": False, "weight": 1} | self.ledger.queues.get(name, {})
-        told: JSON = {name: settings.get(name) for name in _SETTINGS}
-        return told | {
-            "retry": told["retry"].document if told["retry"] else None, "timeout": told["timeout"] / 1000 if told["timeout"] else None}
+        values: JSON = {name: settings.get(name) for name in _SETTINGS}
+        return values | {
+            "retry": values["retry"].document if values["retry"] else None, "timeout": values["timeout"] / 1000 if values["timeout"] else None}
 
     def PATCH_queues_x(self, name: str, query: Query, body: typing.Any) -> Response:
         self.check(query)

@@ -45,8 +45,8 @@ class Transport:
             """A worker that runs in this process keeps talking to its real node."""
             return path.startswith("/api/leases") and nodes.addresses[0].host not in URL
 
-        def read(nodes: typing.Any, path: str, answered: tuple[int, bytes], required: dict[str, type] | None) -> typing.Any:
-            status, text = answered
+        def read(nodes: typing.Any, path: str, response: tuple[int, bytes], required: dict[str, type] | None) -> typing.Any:
+            status, text = response
             _, _, wait = path.partition("?wait=")
             if wait and status < 300:
                 # Nothing can change during the wait, so a polling client reaches its timeout without delay.

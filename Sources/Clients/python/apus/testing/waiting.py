@@ -128,12 +128,12 @@ class WaitingLedger(Ledger):
         awaited = {each.signal or (each.id,): each for each in task.awaited}
         awaited = {name: each for name, each in awaited.items() if name not in {one.signal or (one.id,) for one in new}}
         awaited |= {each.signal or (each.id,): each for each in new}
-        objection = (
+        problem = (
             "an at-most-once task cannot wait, because resuming would start it a second time" if task.spec.delivery == "at_most_once"
             else "a task cannot wait for itself" if any(each.id == task.id for each in new)
             else f"a task can wait for at most {_AWAITED} different tasks and signals in one run" if len(awaited) > _AWAITED else None)
-        if objection:
-            return self._fail(task, {"type": "cannot_wait", "message": objection, "retryable": False})
+        if problem:
+            return self._fail(task, {"type": "cannot_wait", "message": problem, "retryable": False})
         if "checkpoint" in wait:
             task.checkpoint = written(wait["checkpoint"])
         task.awaited, task.awaits_any, task.error = list(awaited.values()), wait["any"], None

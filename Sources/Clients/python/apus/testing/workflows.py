@@ -88,14 +88,14 @@ class Workflow:
 
     def document(self) -> JSON:
         shown = {step.id for steps in self.groups.values() for step in sorted(steps, key=lambda step: _URGENCY[step.status])[:_SHOWN]}
-        told = [task for task in self.tasks if not task.spec.group or task.id in shown]
-        names = {step.id: step.ref for step in told if step.role == "step"}
+        listed = [task for task in self.tasks if not task.spec.group or task.id in shown]
+        names = {step.id: step.ref for step in listed if step.role == "step"}
         tasks: list[JSON] = [{
             "ref": task.ref, "id": task.id, "role": task.role, "task_type": task.spec.task_type, "status": task.status,
             "depends_on": [names.get(id, id) for id in task.spec.depends_on], "attempt": task.attempt, "worker": task.worker,
             "started_at": rfc3339(task.started_at) if task.started_at else None,
             "finished_at": rfc3339(task.finished_at) if task.finished_at else None, "error": explained(task.error),
-        } | {name: group for name in ("group", "after_group") if (group := getattr(task.spec, name))} for task in told]
+        } | {name: group for name in ("group", "after_group") if (group := getattr(task.spec, name))} for task in listed]
         groups = [{"name": name, "steps": _counts(steps)} for name, steps in self.groups.items()]
         return self.summary() | ({"groups": groups} if groups else {}) | {
             "status": self.status, "on_task_failure": self.on_task_failure,
@@ -140,7 +140,7 @@ class Workflows:
     def extend(self, workflow: Workflow, graph: Graph) -> None:
         self._check(graph.steps, {})
         if graph.steps:
-            self._check_room(workflow, graph.steps)
+            self._check_capacity(workflow, graph.steps)
             count = len(workflow.tasks)
             self._add(workflow, graph.steps)
             if graph.added_by:
@@ -150,7 +150,7 @@ class Workflows:
             self.ledger.resolve(gate, "null")
 
     @staticmethod
-    def _check_room(workflow: Workflow, steps: list[Step]) -> None:
+    def _check_capacity(workflow: Workflow, steps: list[Step]) -> None:
         id = workflow.root.id
         if not workflow.root.is_open or workflow.status != "running" or not any(task.is_open for task in workflow.tasks):
             raise Problem("wrong-state", f"cannot add tasks to workflow {id}, because it is finishing or has finished", id=id)

@@ -133,7 +133,7 @@ class RetryingTransport(NodeList):
                 if not failure and is_idempotent:
                     # The time in a long poll that broke off must not use up the time for the failover.
                     deadline = min(deadline + min(wait, now - started), hard_deadline)
-                # An attempt that the deadline cut short says less about the cause than the failure before it.
+                # An attempt that the deadline cut short reveals less about the cause than the failure before it.
                 failure = failure if failure and timed_out and attempt_timeout.limit < FAILOVER_SECONDS else error
             else:
                 if is_quick and not wait:

@@ -17,7 +17,7 @@ class FailedAttempt(typing.NamedTuple):
     task_id: str
     task_type: str
     number: int
-    #: None if the node is too old to say whether this was the last attempt.
+    #: None if the node is too old to report whether this was the last attempt.
     is_final: bool | None
     reason: str
 

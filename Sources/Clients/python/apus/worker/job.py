@@ -93,7 +93,7 @@ class Job:
         if not self.has_logged_timeout:
             self.has_logged_timeout = True
             document = timeout_error(self.task)
-            # An error tracker names the event after the exception, and `CancelledError` would not say why.
+            # An error tracker names the event after the exception, and `CancelledError` would hide the cause.
             timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
             FailedAttempt.of(self.task, document).write(timeout, stack)
 

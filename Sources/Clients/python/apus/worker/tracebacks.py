@@ -38,7 +38,7 @@ def format_error(error: BaseException, app: str) -> str:
     head, cause = one_line(error, 300), _root_cause(error)
     if cause is not error:
         head = f"{head} [{one_line(f'{type(cause).__name__}: {safe_text(cause)}', 200).removesuffix(':')}]".lstrip()
-    # A group is raised where its members are awaited, which says little.
+    # A group is raised where its members are awaited, which rarely explains the failure.
     if location := (group_members(error) and _error_location(cause)) or _error_location(error):
         head += f"\n  at {location}" + (f", {one_line(app, 128)}" if app.strip() else "")
     return f"{head}\n\n{truncate_middle(_format_traceback(error), MAX_ERROR_BYTES - len(head.encode()) - 2)}"
