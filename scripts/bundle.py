@@ -15,7 +15,7 @@ import sys
 
 ROOT = pathlib.Path(__file__).resolve().parents[1] / "Sources/Clients/python"
 NOTICE = "# Generated from the package `apus` by scripts/bundle.py. Do not edit.\n"
-#: `python apus.py worker ...` runs the command line of the package, if that is beside the file.
+#: `python apus.py worker ...` runs the package's command line, if the package is next to the file.
 MAIN = '''if __name__ == "__main__":
     sys.exit(importlib.import_module("apus.__main__").main())
 '''
@@ -30,28 +30,29 @@ class Module:
         self.tree = ast.parse(self.source)
 
     def dependencies(self, *, is_eager: bool) -> list[str]:
-        """`is_eager`: only the modules that must be loaded first. Otherwise also those that its functions import."""
+        """Returns the package's modules that this module imports. With `is_eager`, imports inside functions are left out."""
         functions = [node for node in ast.walk(self.tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)) and not is_eager]
         statements = [*self.tree.body, *(inner for function in functions for inner in ast.walk(function))]
         for node in statements:
-            if isinstance(node, ast.Import) and any(is_own(alias.name) for alias in node.names) or isinstance(node, ast.ImportFrom) and (
-                    node.level or is_own(node.module) and ROOT.joinpath(*f"{node.module}".split(".")).is_dir()):
+            if isinstance(node, ast.Import) and any(is_in_package(alias.name) for alias in node.names) or isinstance(node, ast.ImportFrom) and (
+                    node.level or is_in_package(node.module) and ROOT.joinpath(*f"{node.module}".split(".")).is_dir()):
                 sys.exit(f"{self.path}:{node.lineno}: a module of the single file must import as `from apus.MODULE import NAME`")
-        return [f"{node.module}" for node in statements if isinstance(node, ast.ImportFrom) and is_own(node.module)]
+        return [f"{node.module}" for node in statements if isinstance(node, ast.ImportFrom) and is_in_package(node.module)]
 
-    def imports(self) -> list[ast.Import | ast.ImportFrom]:
-        """Its top-level imports from the standard library."""
+    def standard_imports(self) -> list[ast.Import | ast.ImportFrom]:
+        """Returns the module's top-level imports from the standard library."""
         return [node for node in self.tree.body
-                if isinstance(node, ast.Import) or isinstance(node, ast.ImportFrom) and not is_own(node.module) and node.module != "__future__"]
+                if isinstance(node, ast.Import)
+                or isinstance(node, ast.ImportFrom) and not is_in_package(node.module) and node.module != "__future__"]
 
-    def names(self) -> set[str]:
-        """The names that it defines at the top level."""
+    def defined_names(self) -> set[str]:
+        """Returns the names that the module defines at the top level."""
         defined = {node.name for node in self.tree.body if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef))}
         assigned = [inner for node in self.tree.body if isinstance(node, (ast.Assign, ast.AnnAssign)) for inner in ast.walk(node)]
         return defined | {node.id for node in assigned if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
 
     def body(self, bundled: set[str]) -> str:
-        """Its source without the docstring, the top-level imports, and the imports of bundled modules."""
+        """Returns the module's source without its docstring, its top-level imports, and imports of bundled modules."""
         dropped: list[ast.stmt] = [self.tree.body[0], *(node for node in self.tree.body if isinstance(node, (ast.Import, ast.ImportFrom)))]
         for node in ast.walk(self.tree):
             if isinstance(node, ast.ImportFrom) and node.module in bundled:
@@ -64,12 +65,12 @@ class Module:
         return re.sub(r"\n{4,}", "\n\n\n", text).strip("\n")
 
 
-def is_own(module: str | None) -> bool:
+def is_in_package(module: str | None) -> bool:
     return f"{module}".partition(".")[0] == "apus"
 
 
 def load_modules() -> list[Module]:
-    """In an order in which each module follows those that it needs while it is loaded. The package itself comes last."""
+    """Returns the modules to bundle, each after its top-level dependencies. The package itself comes last."""
     loaded: dict[str, Module] = {}
 
     def load(name: str) -> None:
@@ -87,11 +88,11 @@ def load_modules() -> list[Module]:
 
 def generate() -> str:
     modules = load_modules()
-    imports = [node for module in modules for node in module.imports()]
+    imports = [node for module in modules for node in module.standard_imports()]
     owners = dict.fromkeys(dir(builtins), "Python")
     owners |= {(alias.asname or alias.name).partition(".")[0]: "an import" for node in imports for alias in node.names}
     for module in modules:
-        for name in sorted(module.names()):
+        for name in sorted(module.defined_names()):
             if owners.setdefault(name, module.name) != module.name:
                 sys.exit(f"{module.path}: {name} is also defined by {owners[name]}, and the single file has one namespace: rename it")
     header = "\n".join(sorted({"import sys", *map(ast.unparse, imports)}))

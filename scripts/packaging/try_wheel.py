@@ -23,16 +23,16 @@ FEDORA_BUNDLE = pathlib.Path("/etc/pki/tls/certs/ca-bundle.crt")
 
 
 def run(*command: str, expect: str = "", code: int = 0) -> None:
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120, check=False)
-    print("$", *command, f"\n{done.stdout}", flush=True)
-    if done.returncode != code or expect not in done.stdout:
-        sys.exit(f"try: expected exit code {code} and {expect!r}, got exit code {done.returncode}")
+    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120, check=False)
+    print("$", *command, f"\n{result.stdout}", flush=True)
+    if result.returncode != code or expect not in result.stdout:
+        sys.exit(f"try: expected exit code {code} and {expect!r}, got exit code {result.returncode}")
 
 
 def request(method: str, path: str, body: object = None) -> typing.Any:
     data = None if body is None else json.dumps(body).encode()
-    sent = urllib.request.Request(f"http://127.0.0.1:8000{path}", data, {"Content-Type": "application/json"}, method=method)
-    with urllib.request.urlopen(sent, timeout=30) as response:
+    http_request = urllib.request.Request(f"http://127.0.0.1:8000{path}", data, {"Content-Type": "application/json"}, method=method)
+    with urllib.request.urlopen(http_request, timeout=30) as response:
         return json.load(response)
 
 
@@ -53,12 +53,14 @@ def run_first_job() -> None:
                 assert worker.poll() is None and time.monotonic() - started < 300, "the worker did not connect"
                 time.sleep(0.05)
             run("apus", "submit", "hello", '"world"', "--wait", expect="Hello, world!")
-            first = time.monotonic() - started
+            first_result_seconds = time.monotonic() - started
             run("apus", "kill", "2")
             run("apus", "submit", "hello", '"again"', "--wait", expect="Hello, again!")
         finally:
             worker.terminate()
-    print(f"measured: from `python3 -m venv` to the first result {first:.1f} s, to the result after a kill {time.monotonic() - started:.1f} s")
+    print(
+        f"measured: from `python3 -m venv` to the first result {first_result_seconds:.1f} s, "
+        f"to the result after a kill {time.monotonic() - started:.1f} s")
     run("apus", "restart", "2", expect="ready after")
 
 

@@ -56,9 +56,9 @@ LONGEST = (
 class Plan:
     scratch: pathlib.Path
     sanitizer: str | None
-    #: Tests with real processes run the release build.
+    #: Whether tests with real processes run the release build.
     uses_release: bool
-    #: Only Swift tests that match it run.
+    #: A regular expression that selects Swift tests. None selects all tests.
     pattern: str | None
 
     def build(self, only_target: str | None = None) -> Step:
@@ -183,7 +183,8 @@ def simulation(seeds: int) -> list[Step]:
     """Short, long and busy runs each find some of the planted bugs much sooner than the other two."""
     runs = [("short", seeds, ["--minutes", "1"]), ("long", (seeds + 3) // 4, ["--minutes", "6"]),
             ("busy", (seeds + 29) // 30, ["--minutes", "6", "load=400", "intensity=90"])]
-    build = Step("simulator build", ["scripts/packaging/build", "SimulatorRunner"], Load.COMPUTE, lock="release", timeout_seconds=BUILD_TIMEOUT_SECONDS)
+    build = Step(
+        "simulator build", ["scripts/packaging/build", "SimulatorRunner"], Load.COMPUTE, lock="release", timeout_seconds=BUILD_TIMEOUT_SECONDS)
     return [build] + [
         Step(f"simulator, {kind} runs", [str(RELEASE_BINARY.with_name("SimulatorRunner")), "--seeds", str(count), *options], Load.COMPUTE,
              after=(build.name,), timeout_seconds=3600)

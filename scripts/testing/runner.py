@@ -19,7 +19,7 @@ NOT_RUN = 75
 class Load(enum.Enum):
     """How a step uses the machine, which decides what may run beside it."""
 
-    #: Only computes. It runs at low priority, so that it does not delay the timers of other tests.
+    #: CPU-bound. The step runs at low priority, so that it does not delay the timers of other tests.
     COMPUTE = enum.auto()
     #: Mostly waits for sockets, timers and other processes.
     WAITING = enum.auto()
@@ -46,7 +46,7 @@ class Result:
     log: pathlib.Path
     code: int
     seconds: float
-    #: Of the step and the children that it waited for.
+    #: CPU time of the step's process and of the children that it waited for.
     cpu_seconds: float
 
     @property
@@ -58,7 +58,7 @@ class Result:
         return self.log.read_text(errors="replace")
 
 
-class Running:
+class RunningStep:
     """A step's process. It leads a process group, so that stopping the step also stops its children."""
 
     def __init__(self, step: Step, logs: pathlib.Path) -> None:
@@ -92,7 +92,7 @@ class Runner:
         self.jobs = jobs
         self.results: dict[str, Result] = {}
         self.started = time.monotonic()
-        self._running: list[Running] = []
+        self._running: list[RunningStep] = []
         logs.mkdir(parents=True, exist_ok=True)
 
     @property
@@ -113,14 +113,14 @@ class Runner:
                     last_output = time.monotonic()
                 elif time.monotonic() - last_output >= PROGRESS_INTERVAL_SECONDS:
                     last_output = time.monotonic()
-                    self._say("running: " + ", ".join(f"{each.step.name} ({each.seconds:.0f} s)" for each in self._running))
+                    self._print_progress("running: " + ", ".join(f"{each.step.name} ({each.seconds:.0f} s)" for each in self._running))
         finally:
             for each in self._running:
                 each.process.send_signal(signal.SIGTERM)
             for each in self._running:
                 each.process.wait()
         for step in pending:
-            self._say(f"skipped {step.name}: it needs {', '.join(step.after)}")
+            self._print_progress(f"skipped {step.name}: it needs {', '.join(step.after)}")
         assert self.failed or not pending, "a step names a prerequisite that does not exist"
 
     def _start_ready(self, pending: list[Step]) -> None:
@@ -130,9 +130,9 @@ class Runner:
                 continue
             if self._fits(step) and (step.load is Load.COMPUTE or not is_timed_step_next):
                 pending.remove(step)
-                self._running.append(Running(step, self.logs))
+                self._running.append(RunningStep(step, self.logs))
             elif step.load is Load.TIMED:
-                # Later steps must not keep it from ever having the machine to itself.
+                # Hold back later steps, which could otherwise starve the timed step.
                 is_timed_step_next = True
 
     def _fits(self, step: Step) -> bool:
@@ -150,9 +150,9 @@ class Runner:
             self._running.remove(each)
             self.results[result.step.name] = result
             verdict = "FAILED " if result.failed else "not run" if result.code == NOT_RUN else "passed "
-            self._say(f"{verdict} {result.step.name} ({result.seconds:.0f} s, CPU {result.cpu_seconds:.0f} s)")
+            self._print_progress(f"{verdict} {result.step.name} ({result.seconds:.0f} s, CPU {result.cpu_seconds:.0f} s)")
         return bool(finished)
 
-    def _say(self, text: str) -> None:
+    def _print_progress(self, text: str) -> None:
         minutes, seconds = divmod(int(time.monotonic() - self.started), 60)
         print(f"{minutes:2}:{seconds:02}  {text}", flush=True)

@@ -1,7 +1,7 @@
-"""Other task queues, for `scripts/bench compare`: the same work on the same machine, each with its usual and its safe settings.
+"""Runs the comparison workload on other task queues, each with its default and its durable settings.
 
-Twelve slots in three processes each. Every job appends a line with its number, its begin and its end to a file, by which the
-clock of the machine tells what happened.
+Each queue gets twelve slots in three processes. Every job appends its number, start time and end time to a log file, from which all measurements
+are derived.
 """
 
 import contextlib
@@ -16,7 +16,7 @@ import tempfile
 import time
 import typing
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 Process = subprocess.Popen[str]
 Runs = dict[int, list[tuple[float, float]]]
 
@@ -25,7 +25,7 @@ SLOTS = 4
 
 JOB = """
 import os, time
-LOG = os.open(os.environ["RIVAL_LOG"], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+LOG = os.open(os.environ["BENCH_LOG"], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
 def work(number, seconds):
     begin = time.time()
@@ -37,10 +37,10 @@ CELERY = """
 import os
 from celery import Celery
 from job import work
-app = Celery("rival", broker=os.environ["RIVAL_REDIS"])
+app = Celery("bench", broker=os.environ["BENCH_REDIS"])
 app.conf.task_ignore_result = True
 app.conf.worker_prefetch_multiplier = 1
-if os.environ["RIVAL_SAFE"]:
+if os.environ["BENCH_SAFE"]:
     app.conf.task_acks_late = True
     app.conf.task_reject_on_worker_lost = True
 
@@ -55,7 +55,7 @@ import os
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 from job import work
-dramatiq.set_broker(RedisBroker(url=os.environ["RIVAL_REDIS"]))
+dramatiq.set_broker(RedisBroker(url=os.environ["BENCH_REDIS"]))
 
 @dramatiq.actor(max_retries=3)
 def job(number, seconds): work(number, seconds)
@@ -67,7 +67,7 @@ BEANSTALK = """
 import json, os, threading
 import greenstalk
 from job import work
-ADDRESS = ("127.0.0.1", int(os.environ["RIVAL_PORT"]))
+ADDRESS = ("127.0.0.1", int(os.environ["BENCH_PORT"]))
 local = threading.local()
 
 def submit(number, seconds):
@@ -82,14 +82,14 @@ def serve():
         client.delete(task)
 
 if __name__ == "__main__":
-    for _ in range(int(os.environ["RIVAL_SLOTS"])): threading.Thread(target=serve).start()
+    for _ in range(int(os.environ["BENCH_SLOTS"])): threading.Thread(target=serve).start()
 """
 
 SIDEKIQ = """
 require "sidekiq"
-Sidekiq.configure_client { |c| c.redis = { url: ENV["RIVAL_REDIS"] } }
-Sidekiq.configure_server { |c| c.redis = { url: ENV["RIVAL_REDIS"] } }
-LOG = File.open(ENV["RIVAL_LOG"], File::WRONLY | File::APPEND | File::CREAT)
+Sidekiq.configure_client { |c| c.redis = { url: ENV["BENCH_REDIS"] } }
+Sidekiq.configure_server { |c| c.redis = { url: ENV["BENCH_REDIS"] } }
+LOG = File.open(ENV["BENCH_LOG"], File::WRONLY | File::APPEND | File::CREAT)
 LOG.sync = true
 class Job
   include Sidekiq::Worker
@@ -102,7 +102,7 @@ class Job
 end
 """
 
-# Reads "first count seconds", submits so many one after the other, and says when the last was taken.
+# The client reads lines of "FIRST COUNT SECONDS", submits that many jobs sequentially, and prints "done" after the last one.
 CLIENT = """
 import sys, time
 from app import submit
@@ -128,42 +128,42 @@ end
 
 
 def free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return int(found.getsockname()[1])
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return int(listener.getsockname()[1])
 
 
 def install() -> pathlib.Path:
-    """Debian's packages and an environment of its own below `.build`."""
+    """Installs the other queues from Debian and into a virtual environment in `.build`. Returns that environment's interpreter."""
     missing = [name for name in ("beanstalkd", "ruby-sidekiq") if not pathlib.Path(f"/usr/share/doc/{name}").exists()]
     if missing:
         subprocess.run(["apt-get", "install", "--yes", "--no-install-recommends", *missing], check=True, stdout=subprocess.DEVNULL)
-    python = ROOT / ".build/rivals/bin/python"
+    python = ROOT / ".build/other-queues/bin/python"
     if not python.exists():
         subprocess.run([sys.executable, "-m", "venv", python.parent.parent], check=True)
         subprocess.run([python, "-m", "pip", "install", "--quiet", "celery[redis]", "dramatiq[redis]", "greenstalk"], check=True)
     return python
 
 
-class Rival:
-    """One queue at work, in a folder of its own; everything ends with it."""
+class OtherQueue:
+    """A running task queue in a temporary directory. Leaving the context kills its processes and deletes the directory."""
 
     def __init__(self, name: str, is_safe: bool) -> None:
         self.name = name
         self.is_safe = is_safe
-        #: What starts one.
-        self.worker: list[str | pathlib.Path] = []
+        #: The command that starts a worker.
+        self.worker_command: list[str | pathlib.Path] = []
         self.processes: list[Process] = []
         self.workers: list[Process] = []
 
     def __enter__(self) -> typing.Self:
         python = install()
-        self.home = pathlib.Path(tempfile.mkdtemp(prefix="apus-rival-"))
+        self.home = pathlib.Path(tempfile.mkdtemp(prefix="apus-bench-"))
         self.log = self.home / "log"
         port = free_port()
         self.environment = os.environ | {
-            "RIVAL_LOG": str(self.log), "RIVAL_REDIS": f"redis://127.0.0.1:{port}/0", "RIVAL_PORT": str(port),
-            "RIVAL_SAFE": "yes" if self.is_safe else "", "RIVAL_SLOTS": str(SLOTS), "PYTHONPATH": str(self.home)}
+            "BENCH_LOG": str(self.log), "BENCH_REDIS": f"redis://127.0.0.1:{port}/0", "BENCH_PORT": str(port),
+            "BENCH_SAFE": "yes" if self.is_safe else "", "BENCH_SLOTS": str(SLOTS), "PYTHONPATH": str(self.home)}
         (self.home / "job.py").write_text(JOB)
         if self.name == "beanstalkd":
             self.start("beanstalkd", "-l", "127.0.0.1", "-p", str(port), *(["-b", str(self.home), "-f", "0"] if self.is_safe else []))
@@ -177,22 +177,21 @@ class Rival:
             "beanstalkd": (BEANSTALK, [python, "app.py"], CLIENT),
             "sidekiq": (SIDEKIQ, ["sidekiq", "-r", "./app.rb", "-c", str(SLOTS), "-q", "default"], SIDEKIQ_CLIENT),
         }
-        source, self.worker, client = setups[self.name]
+        source, self.worker_command, client = setups[self.name]
         suffix = "rb" if self.name == "sidekiq" else "py"
         (self.home / f"app.{suffix}").write_text(source)
         (self.home / f"client.{suffix}").write_text(client)
-        self.client: list[str | pathlib.Path] = ["ruby", "client.rb"] if suffix == "rb" else [python, "client.py"]
+        self.client_command: list[str | pathlib.Path] = ["ruby", "client.rb"] if suffix == "rb" else [python, "client.py"]
         return self
 
-    def work(self, count: int = PROCESSES) -> None:
-        """Starts so many workers."""
+    def start_workers(self, count: int = PROCESSES) -> None:
         for number in range(count):
             name = ["-n", f"worker{number}"] if self.name == "celery" else []
-            self.workers.append(self.start(*self.worker, *name))
+            self.workers.append(self.start(*self.worker_command, *name))
 
-    def start(self, *command: str | pathlib.Path, is_asked: bool = False) -> Process:
-        """In a session of its own. One that is asked has pipes."""
-        pipe = subprocess.PIPE if is_asked else subprocess.DEVNULL
+    def start(self, *command: str | pathlib.Path, with_pipes: bool = False) -> Process:
+        """Starts a process in a new session."""
+        pipe = subprocess.PIPE if with_pipes else subprocess.DEVNULL
         process = subprocess.Popen(
             [str(word) for word in command], cwd=self.home, env=self.environment, start_new_session=True, text=True,
             stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL)
@@ -200,7 +199,7 @@ class Rival:
         return process
 
     def kill(self, process: Process) -> None:
-        """The whole group: some have a process for each slot."""
+        """Kills the whole process group, because some workers have a process per slot."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
@@ -211,7 +210,7 @@ class Rival:
         shutil.rmtree(self.home, ignore_errors=True)
 
     def await_workers(self) -> None:
-        """All have begun: each client has submitted a job by now, and somebody has run it."""
+        """Waits until a client's warm-up job has run, and then gives the remaining workers time to start."""
         deadline = time.monotonic() + 60
         while -1 not in self.runs():
             if time.monotonic() > deadline:
@@ -220,16 +219,16 @@ class Rival:
         time.sleep(5)
 
     def runs(self) -> Runs:
-        """Begin and end of every run, by the number of its job."""
+        """Returns the start and end time of every run, by job number."""
         found: Runs = {}
         for line in self.log.read_text().splitlines() if self.log.exists() else []:
-            number, begin, end = line.split()
-            found.setdefault(int(number), []).append((float(begin), float(end)))
+            number, started, end = line.split()
+            found.setdefault(int(number), []).append((float(started), float(end)))
         return found
 
-    def clients(self, count: int) -> list[Process]:
-        """Processes that have connected, and wait for what to submit."""
-        clients = [self.start(*self.client, is_asked=True) for _ in range(count)]
+    def start_clients(self, count: int) -> list[Process]:
+        """Starts client processes, and waits until they are connected."""
+        clients = [self.start(*self.client_command, with_pipes=True) for _ in range(count)]
         for client in clients:
             if client.stdout:
                 client.stdout.readline()
@@ -245,66 +244,70 @@ class Rival:
         return {number: found for number, found in self.runs().items() if number >= 0}
 
 
-def measure(rival: Rival) -> tuple[float, float, float, int, float]:
-    """Single submissions a second to the last run, median latency, makespan by the ideal, and what a killed process costs."""
-    rival.work()
-    clients = rival.clients(4)
-    rival.await_workers()
+def measure(queue: OtherQueue) -> tuple[float, float, float, int, float]:
+    """Runs the comparison workload.
+
+    Returns the throughput of single submissions, the median latency, the makespan relative to the ideal, the number of jobs that did not run
+    after a worker was killed, and the seconds from that kill until the last job finished.
+    """
+    queue.start_workers()
+    clients = queue.start_clients(4)
+    queue.await_workers()
     each = 1000
-    begin = time.time()
+    started = time.time()
     for index, client in enumerate(clients):
-        tell(client, index * each, each, 0)
-    runs = rival.await_runs(4 * each)
-    rate = len(runs) / (max(end for found in runs.values() for _, end in found) - begin)
+        submit_jobs(client, index * each, each, 0)
+    runs = queue.await_runs(4 * each)
+    rate = len(runs) / (max(end for found in runs.values() for _, end in found) - started)
 
     client, first = clients[0], 4 * each
     delays = []
     for number in range(first, first + 200):
-        begin = time.time()
-        tell(client, number, 1, 0)
-        while number not in (runs := rival.runs()):
+        started = time.time()
+        submit_jobs(client, number, 1, 0)
+        while number not in (runs := queue.runs()):
             time.sleep(0.001)
-        delays.append(runs[number][0][0] - begin)
+        delays.append(runs[number][0][0] - started)
     first += 200
 
-    begin = time.time()
-    tell(client, first, 400, 0.05)
-    runs = rival.await_runs(first + 400)
-    span = max(runs[number][0][1] for number in range(first, first + 400) if number in runs) - begin
+    started = time.time()
+    submit_jobs(client, first, 400, 0.05)
+    runs = queue.await_runs(first + 400)
+    span = max(runs[number][0][1] for number in range(first, first + 400) if number in runs) - started
     first += 400
 
-    tell(client, first, 120, 0.5)
+    submit_jobs(client, first, 120, 0.5)
     time.sleep(1.2)
-    rival.kill(rival.workers[0])
+    queue.kill(queue.workers[0])
     killed = time.time()
-    runs = rival.await_runs(first + 120, seconds=30)
+    runs = queue.await_runs(first + 120, seconds=30)
     missing = [number for number in range(first, first + 120) if number not in runs]
     last = max(end for number in range(first, first + 120) for _, end in runs.get(number, []))
     return rate, sorted(delays)[len(delays) // 2], span / (400 * 0.05 / (PROCESSES * SLOTS)), len(missing), last - killed
 
 
-def drain(rival: Rival, workers: int, count: int) -> float:
-    """Jobs a second, all of which are there before the workers begin."""
-    clients = rival.clients(4)
+def backlog_rate(queue: OtherQueue, workers: int, count: int) -> float:
+    """Submits all jobs before any worker starts, and returns the jobs completed per second."""
+    clients = queue.start_clients(4)
     for index, client in enumerate(clients):
-        tell(client, index * count // 4, count // 4, 0)
+        submit_jobs(client, index * count // 4, count // 4, 0)
     for client in clients:
         if client.stdout:
             client.stdout.readline()
-    rival.work(workers)
-    runs = rival.await_runs(count, seconds=120)
+    queue.start_workers(workers)
+    runs = queue.await_runs(count, seconds=120)
     return len(runs) / (max(end for found in runs.values() for _, end in found) - min(found[0][0] for found in runs.values()))
 
 
-def tell(client: Process, first: int, count: int, seconds: float) -> None:
+def submit_jobs(client: Process, first: int, count: int, seconds: float) -> None:
     if client.stdin:
         client.stdin.write(f"{first} {count} {seconds}\n")
         client.stdin.flush()
 
 
 def compare(report: typing.Callable[..., None]) -> None:
-    """Every rival with both settings, one after the other."""
+    """Measures each queue with its default and its durable settings."""
     for name in ("beanstalkd", "sidekiq", "celery", "dramatiq"):
         for is_safe in (False, True):
-            with Rival(name, is_safe) as rival:
-                report(name, "safe" if is_safe else "usual", *measure(rival))
+            with OtherQueue(name, is_safe) as queue:
+                report(name, "safe" if is_safe else "usual", *measure(queue))

@@ -1,4 +1,4 @@
-"""What the demo submits, and what must come back: see `demo`."""
+"""The tasks that `scripts/demo` submits, and the checks of their results."""
 
 import argparse
 import base64
@@ -21,12 +21,12 @@ from PIL import Image, ImageChops, ImageStat
 
 DATA = os.path.join(os.path.dirname(sklearn.datasets.__file__), "data")
 IMAGES = os.path.join(os.path.dirname(sklearn.datasets.__file__), "images")
-# Relative, between two ways to compute a figure in doubles.
-FIGURE_TOLERANCE = 1e-12
-# Mean of the absolute differences of a channel, in 256ths: what another scaling filter may change.
-COLOUR_TOLERANCE = 6
+# The largest relative error allowed between two floating-point computations of an aggregate.
+AGGREGATE_TOLERANCE = 1e-12
+# The largest mean absolute difference allowed per color channel, out of 255. Resampling filters differ by up to this much.
+COLOR_TOLERANCE = 6
 
-# A task of the demo: what is submitted, what came of it, and what its check needs.
+# A task of the demo: its submission, its final state, and the data needed to check its result.
 Job = dict[str, typing.Any]
 Table = tuple[str, str, str, bool, list[str], str | None]
 
@@ -36,35 +36,37 @@ OPERATIONS: dict[str, Callable[[typing.Any], typing.Any]] = {
 }
 
 
-def tables() -> list[Table]:
-    """Every CSV file: its text, delimiter, whether it has a header, its columns, and what to group by."""
-    def text(name: str) -> str:
+def sample_tables() -> list[Table]:
+    """Returns, for each sample CSV file: its name, text, delimiter, whether it has a header, its columns, and the column to group by."""
+    def read_csv(name: str) -> str:
         path = os.path.join(DATA, name)
         content = pathlib.Path(path).read_bytes()
         return (gzip.decompress(content) if name.endswith(".gz") else content).decode()
 
-    def named(load: Callable[[], typing.Any], *more: str) -> list[str]:
+    def column_names(load: Callable[[], typing.Any], *more: str) -> list[str]:
         return [str(name) for name in load().feature_names] + list(more)
 
     sets = sklearn.datasets
     diabetes = ["age", "sex", "bmi", "bp", "s1", "s2", "s3", "s4", "s5", "s6"]
     return [
-        ("iris.csv", text("iris.csv"), ",", True, named(sets.load_iris, "target"), "target"),
-        ("wine_data.csv", text("wine_data.csv"), ",", True, named(sets.load_wine, "target"), "target"),
-        ("breast_cancer.csv", text("breast_cancer.csv"), ",", True, named(sets.load_breast_cancer, "target"), "target"),
-        ("digits.csv", text("digits.csv.gz"), ",", False, named(sets.load_digits, "target"), "target"),
-        ("diabetes_data_raw.csv", text("diabetes_data_raw.csv.gz"), " ", False, diabetes, "sex"),
-        ("diabetes_target.csv", text("diabetes_target.csv.gz"), ",", False, ["progression"], None),
-        ("linnerud_exercise.csv", text("linnerud_exercise.csv"), " ", True, ["Chins", "Situps", "Jumps"], None),
-        ("linnerud_physiological.csv", text("linnerud_physiological.csv"), " ", True, ["Weight", "Waist", "Pulse"],
+        ("iris.csv", read_csv("iris.csv"), ",", True, column_names(sets.load_iris, "target"), "target"),
+        ("wine_data.csv", read_csv("wine_data.csv"), ",", True, column_names(sets.load_wine, "target"), "target"),
+        ("breast_cancer.csv", read_csv("breast_cancer.csv"), ",", True, column_names(sets.load_breast_cancer, "target"), "target"),
+        ("digits.csv", read_csv("digits.csv.gz"), ",", False, column_names(sets.load_digits, "target"), "target"),
+        ("diabetes_data_raw.csv", read_csv("diabetes_data_raw.csv.gz"), " ", False, diabetes, "sex"),
+        ("diabetes_target.csv", read_csv("diabetes_target.csv.gz"), ",", False, ["progression"], None),
+        ("linnerud_exercise.csv", read_csv("linnerud_exercise.csv"), " ", True, ["Chins", "Situps", "Jumps"], None),
+        ("linnerud_physiological.csv", read_csv("linnerud_physiological.csv"), " ", True, ["Weight", "Waist", "Pulse"],
          None),
     ]
 
 
 def data_jobs() -> Iterator[Job]:
-    """For every numeric column, all figures of it by group: of all rows, and of those above the column's mean. From the
-    64 pixels of the digits every fourth is taken."""
-    for name, text, delimiter, header, columns, group in tables():
+    """Yields two jobs per numeric column, which compute every aggregate by group: over all rows, and over the rows above the mean.
+
+    Only every fourth of the 64 pixel columns in digits.csv is used.
+    """
+    for name, text, delimiter, header, columns, group in sample_tables():
         values = numpy.genfromtxt(io.StringIO(text), delimiter=delimiter, skip_header=int(header))
         values = values.reshape(-1, len(columns))
         chosen = [c for c in columns if c != group][:: 4 if name == "digits.csv" else 1]
@@ -118,47 +120,47 @@ def jobs(emails: int) -> list[Job]:
     return [*data_jobs(), *image_jobs(), *email_jobs(emails)]
 
 
-def check_data(job: Job, figures: list[float]) -> None:
-    """Compares every figure; `figures` collects relative errors."""
+def check_data(job: Job, relative_errors: list[float]) -> None:
+    """Compares every aggregate with numpy's, and appends the relative errors to `relative_errors`."""
     values, result = job["values"], job["task"]["result"]
     column = job["columns"].index(job["column"])
-    kept = values if job["threshold"] is None else values[values[:, column] > job["threshold"]]
-    keys = [None] if job["group"] is None else list(dict.fromkeys(kept[:, job["columns"].index(job["group"])]))
+    filtered = values if job["threshold"] is None else values[values[:, column] > job["threshold"]]
+    keys = [None] if job["group"] is None else list(dict.fromkeys(filtered[:, job["columns"].index(job["group"])]))
     if result["input_rows"] != len(values) or len(result["rows"]) != len(keys):
         raise ValueError(
             f"{result['input_rows']} rows in {len(result['rows'])} groups, expected {len(values)} in {len(keys)}")
     for key, row in zip(keys, result["rows"]):
         if key is not None and row[job["group"]] != key:
             raise ValueError(f"group {row[job['group']]}, expected {key}")
-        of_group = kept if key is None else kept[kept[:, job["columns"].index(job["group"])] == key]
+        group_rows = filtered if key is None else filtered[filtered[:, job["columns"].index(job["group"])] == key]
         for operation, compute in OPERATIONS.items():
-            have, want = row[operation], float(compute(of_group[:, column]))
-            error = abs(have - want) / (abs(want) or 1)
-            figures.append(error)
-            if not error <= FIGURE_TOLERANCE:
-                raise ValueError(f"{operation} of group {key} is {have}, but numpy computes {want}")
+            actual, expected = row[operation], float(compute(group_rows[:, column]))
+            error = abs(actual - expected) / (abs(expected) or 1)
+            relative_errors.append(error)
+            if not error <= AGGREGATE_TOLERANCE:
+                raise ValueError(f"{operation} of group {key} is {actual}, but numpy computes {expected}")
 
 
-def check_image(job: Job, work: str, colours: list[float]) -> None:
-    """Compares size and colours; `colours` collects mean differences."""
+def check_image(job: Job, work: str, color_differences: list[float]) -> None:
+    """Compares the size and colors with Pillow's thumbnail, and appends the mean difference to `color_differences`."""
     result = job["task"]["result"]
     image = Image.open(os.path.join(work, result["file"]))
     image.load()
-    own = Image.open(job["path"])
-    own.thumbnail((job["side"], job["side"]), Image.LANCZOS)
-    # Both have gone through an encoder of the same kind then (libvips keeps all colours of a JPEG from quality 90 on).
+    reference = Image.open(job["path"])
+    reference.thumbnail((job["side"], job["side"]), Image.LANCZOS)
+    # Encode the reference image the same way. libvips disables JPEG chroma subsampling at quality 90 and above.
     encoded = io.BytesIO()
     options = {"subsampling": 0} if image.format == "JPEG" else {}
-    own.save(encoded, image.format, quality=job["payload"].get("quality", 90), **options)
-    own = Image.open(encoded)
+    reference.save(encoded, image.format, quality=job["payload"].get("quality", 90), **options)
+    reference = Image.open(encoded)
     if image.format.lower() != job["payload"]["format"] or image.size != (result["width"], result["height"]):
         raise ValueError(f"the image is {image.format} {image.size}, but the task reported {result}")
-    if any(abs(a - b) > 1 for a, b in zip(image.size, own.size)):
-        raise ValueError(f"the image size is {image.size}, but Pillow produces {own.size}")
-    difference = ImageChops.difference(image.convert("RGB"), own.convert("RGB").resize(image.size))
+    if any(abs(a - b) > 1 for a, b in zip(image.size, reference.size)):
+        raise ValueError(f"the image size is {image.size}, but Pillow produces {reference.size}")
+    difference = ImageChops.difference(image.convert("RGB"), reference.convert("RGB").resize(image.size))
     mean = max(ImageStat.Stat(difference).mean)
-    colours.append(mean)
-    if mean > COLOUR_TOLERANCE:
+    color_differences.append(mean)
+    if mean > COLOR_TOLERANCE:
         raise ValueError(f"the image differs from Pillow's by {mean:.1f} of 255 on average")
 
 
@@ -170,7 +172,7 @@ def check_email(job: Job, work: str) -> None:
     defects += [defect for part in message.walk() for value in part.values() for defect in value.defects]
     attachment = next(message.iter_attachments())
     content = payload["attachments"][0]
-    seen: dict[str, tuple[typing.Any, typing.Any]] = {
+    checks: dict[str, tuple[typing.Any, typing.Any]] = {
         "defects": (defects, []),
         "bytes": (len(raw), result["bytes"]),
         "message id": (message["message-id"], result["message_id"]),
@@ -181,32 +183,32 @@ def check_email(job: Job, work: str) -> None:
         "attachment": (attachment.get_filename(), content["filename"]),
         "content": (attachment.get_payload(decode=True), base64.b64decode(content["content_base64"])),
     }
-    for what, (have, want) in seen.items():
-        if have != want:
-            raise ValueError(f"{what} is {have!r}, expected {want!r}")
+    for name, (actual, expected) in checks.items():
+        if actual != expected:
+            raise ValueError(f"{name} is {actual!r}, expected {expected!r}")
 
 
 def report(
     jobs: list[Job], cluster: typing.Any, options: argparse.Namespace, killed_at: float | None, seconds: float,
 ) -> int:
-    """Checks everything and prints what was found. Returns the exit status."""
-    figures: list[float] = []
-    colours: list[float] = []
-    faults: list[str] = []
-    right: collections.Counter[str] = collections.Counter()
+    """Checks every result, prints a summary, and returns the exit code."""
+    relative_errors: list[float] = []
+    color_differences: list[float] = []
+    problems: list[str] = []
+    correct: collections.Counter[str] = collections.Counter()
     for job in jobs:
         try:
             if job["task"]["status"] != "completed":
                 raise ValueError(f"{job['task']['status']} {json.dumps(job['task'].get('error'))}")
             if job["type"] == "data":
-                check_data(job, figures)
+                check_data(job, relative_errors)
             elif job["type"] == "image":
-                check_image(job, options.work, colours)
+                check_image(job, options.work, color_differences)
             else:
                 check_email(job, options.work)
-            right[job["type"]] += 1
-        except Exception as error:  # noqa: BLE001  Whatever is wrong with one result, the others are checked too.
-            faults.append(f"{job['name']} ({job['id']}): {type(error).__name__}: {error}")
+            correct[job["type"]] += 1
+        except Exception as error:  # noqa: BLE001  One bad result must not stop the other checks.
+            problems.append(f"{job['name']} ({job['id']}): {type(error).__name__}: {error}")
 
     tasks = [job["task"] for job in jobs]
     total = collections.Counter(job["type"] for job in jobs)
@@ -223,7 +225,7 @@ def report(
         f"{sum(task.get('interruptions') or 0 for task in tasks)} attempts were interrupted, "
         f"{sum(task.get('duplicates_discarded') or 0 for task in tasks)} duplicate results were discarded")
     print(
-        f"Requests   {cluster.refused} refused connections, {cluster.unanswered} without a response, {cluster.busy} rejected as busy; each was "
+        f"Requests   {cluster.refused} refused connections, {cluster.no_response} without a response, {cluster.busy} rejected as busy; each was "
         "retried on the next node")
     if killed_at is not None:
         victim = options.nodes[options.kill - 1]
@@ -233,18 +235,18 @@ def report(
         print(
             f"Killed     node {options.kill} ({victim}) after {len(before)} tasks were accepted; it had accepted {len(orphans)} of them, of which "
             f"{done} completed")
-    if figures:
+    if relative_errors:
         print(
-            f"Aggregates {right['data']} of {total['data']} correct: {len(figures)} values compared with numpy {numpy.__version__}, largest "
-            f"relative error {max(figures):.1e} (allowed {FIGURE_TOLERANCE:.0e})")
-    if colours:
+            f"Aggregates {correct['data']} of {total['data']} correct: {len(relative_errors)} values compared with numpy "
+            f"{numpy.__version__}, largest relative error {max(relative_errors):.1e} (allowed {AGGREGATE_TOLERANCE:.0e})")
+    if color_differences:
         print(
-            f"Thumbnails {right['image']} of {total['image']} correct: same sizes as Pillow {PIL.__version__}, largest mean color difference "
-            f"{max(colours):.2f} of 255 (allowed {COLOUR_TOLERANCE})")
-    print(f"Emails     {right['email']} of {total['email']} correct: Python's parser found no defects")
-    for fault in faults[:20]:
-        print(f"WRONG      {fault}")
-    if len(faults) > 20:
-        print(f"WRONG      and {len(faults) - 20} more")
-    print("All results are correct." if not faults else f"{len(faults)} of {len(jobs)} results are missing or wrong.")
-    return 1 if faults else 0
+            f"Thumbnails {correct['image']} of {total['image']} correct: same sizes as Pillow {PIL.__version__}, largest mean color difference "
+            f"{max(color_differences):.2f} of 255 (allowed {COLOR_TOLERANCE})")
+    print(f"Emails     {correct['email']} of {total['email']} correct: Python's parser found no defects")
+    for problem in problems[:20]:
+        print(f"WRONG      {problem}")
+    if len(problems) > 20:
+        print(f"WRONG      and {len(problems) - 20} more")
+    print("All results are correct." if not problems else f"{len(problems)} of {len(jobs)} results are missing or wrong.")
+    return 1 if problems else 0

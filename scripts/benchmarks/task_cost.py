@@ -1,4 +1,4 @@
-"""What one task costs its nodes: processor time, turns, syncs, context switches and system calls. For `scripts/bench cost`."""
+"""Measures the nodes' CPU time, event loop iterations, disk syncs, context switches and system calls per task."""
 
 import dataclasses
 import os
@@ -19,15 +19,15 @@ REQUEST = b"POST /api/tasks HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: applica
 
 @dataclasses.dataclass
 class Nodes:
-    """The first one gets the tasks, and all are counted."""
+    """The nodes of a cluster. Tasks are submitted to the first node, and resource usage is summed over all nodes."""
 
     ports: list[int]
     pids: list[int]
 
-    def load(self, connections: int, seconds: float) -> list[float]:
-        """Each connection submits one task after the other. Returns the time until each 202."""
-        delays: list[float] = []
-        end = time.perf_counter() + seconds
+    def generate_load(self, connections: int, seconds: float) -> list[float]:
+        """Submits tasks sequentially on each connection for `seconds`. Returns the latency of each 202 response."""
+        latencies: list[float] = []
+        deadline = time.perf_counter() + seconds
         sent: dict[socket.socket, float] = {}
         with selectors.DefaultSelector() as selector:
             for _ in range(connections):
@@ -40,21 +40,21 @@ class Nodes:
                     raise SystemExit("bench: a node has not responded for 30 s")
                 for key, _ in events:
                     client = key.data
-                    # An answer of this size is one packet.
-                    if not (answer := client.recv(4096)).startswith(b"HTTP/1.1 202"):
-                        raise SystemExit(f"bench: a task was not accepted: {answer!r}")
+                    # A response of this size arrives in one packet.
+                    if not (response := client.recv(4096)).startswith(b"HTTP/1.1 202"):
+                        raise SystemExit(f"bench: a task was not accepted: {response!r}")
                     now = time.perf_counter()
-                    delays.append(now - sent.pop(client))
-                    if now < end:
+                    latencies.append(now - sent.pop(client))
+                    if now < deadline:
                         sent[client] = now
                         client.sendall(REQUEST)
                     else:
                         selector.unregister(client)
                         client.close()
-        return delays
+        return latencies
 
-    def counts(self) -> dict[str, float]:
-        """Since the nodes began."""
+    def counters(self) -> dict[str, float]:
+        """Returns the cumulative resource counters of all nodes."""
         metrics = "".join(urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10).read().decode() for port in self.ports)
         threads = "".join(path.read_text() for pid in self.pids for path in pathlib.Path(f"/proc/{pid}/task").glob("*/status"))
         ticks = sum(int(word) for pid in self.pids for word in pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13])
@@ -66,7 +66,10 @@ class Nodes:
                 "syncs": total("^apus_journal_sync_seconds_count", metrics), "switches": total("voluntary_ctxt_switches:", threads)}
 
     def system_calls(self, connections: int) -> float:
-        """For a task, in a run of their own: strace slows the nodes down. Not a number where it is missing, or may not attach."""
+        """Returns the system calls per task, or NaN if strace is missing or cannot attach.
+
+        This needs a separate run, because strace slows the nodes down.
+        """
         if not shutil.which("strace"):
             return float("nan")
         command = ["strace", "--follow-forks", "--summary-only", "--summary-columns=calls", *(f"--attach={pid}" for pid in self.pids)]
@@ -75,29 +78,29 @@ class Nodes:
             try:
                 for _ in self.pids:
                     tracer.stderr.readline()
-                tasks = len(self.load(connections, 2))
+                tasks = len(self.generate_load(connections, 2))
             finally:
                 tracer.send_signal(signal.SIGINT)
-            found = re.search(r"(\d+) total", tracer.stderr.read())
-        return int(found[1]) / tasks if found else float("nan")
+            match = re.search(r"(\d+) total", tracer.stderr.read())
+        return int(match[1]) / tasks if match else float("nan")
 
     def measure(self, connections: int) -> dict[str, float]:
         seconds = 2
-        before = self.counts()
-        delays = self.load(connections, seconds)
-        each = {name: (count - before[name]) / len(delays) for name, count in self.counts().items()}
-        return {"tasks/s": len(delays) / seconds, "latency in us": statistics.median(delays) * 1e6} | each
+        before = self.counters()
+        latencies = self.generate_load(connections, seconds)
+        per_task = {name: (count - before[name]) / len(latencies) for name, count in self.counters().items()}
+        return {"tasks/s": len(latencies) / seconds, "latency in us": statistics.median(latencies) * 1e6} | per_task
 
 
 def report(clusters: dict[str, Nodes]) -> None:
-    """Medians of five rounds. Several clusters are loaded in turns, so that each meets the same machine."""
+    """Prints the medians of five rounds. The clusters take turns, so that other load on the machine affects them equally."""
     for nodes in clusters.values():
-        # From 10,000 kept outcomes on, a ledger forgets one for each task.
-        nodes.load(64, 3)
+        # Warm up to the steady state: once a ledger holds 10,000 outcomes, each new task evicts one.
+        nodes.generate_load(64, 3)
     for connections in (1, 4, 64):
         rounds = [{name: nodes.measure(connections) for name, nodes in clusters.items()} for _ in range(5)]
         for name, nodes in clusters.items():
-            figures = {what: statistics.median(one[name][what] for one in rounds) for what in rounds[0][name]}
-            figures["system calls"] = nodes.system_calls(connections)
-            shown = ", ".join(f"{what} {value:,.{0 if value > 50 else 2}f}" for what, value in figures.items())
+            medians = {metric: statistics.median(one[name][metric] for one in rounds) for metric in rounds[0][name]}
+            medians["system calls"] = nodes.system_calls(connections)
+            shown = ", ".join(f"{metric} {value:,.{0 if value > 50 else 2}f}" for metric, value in medians.items())
             print(f"{connections:2} connections, {name}: {shown}", flush=True)

@@ -1,4 +1,4 @@
-"""Parts of `scripts/bench` about tasks that take others in, that wait, and that are joined. They use the library for Python."""
+"""Benchmarks of deduplicated tasks, suspended tasks and workflow joins, through the Python library."""
 
 import collections
 import collections.abc
@@ -10,19 +10,19 @@ import threading
 import time
 import typing
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "Sources/Clients/python"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Clients/python"))
 
 import apus
 
 _KEYS = 100
-#: Tasks that become due in a second. One worker in Python has to keep up with them.
+#: Tasks that become due per second. The rate is low enough for one Python worker to keep up.
 _DUE_RATE = 2000
 
 
 class Cluster(typing.Protocol):
     ports: list[int]
 
-    def verb(self, *arguments: str) -> object: ...
+    def run(self, *arguments: str) -> object: ...
     def await_healthy(self, seconds: float = 30) -> None: ...
 
 
@@ -31,62 +31,63 @@ def _urls(cluster: Cluster) -> list[str]:
 
 
 def _client(cluster: Cluster, first: int = 0) -> apus.Client:
-    """It asks one node for as long as that answers."""
+    """Returns a client that uses the node at index `first` until that node stops responding."""
     client = apus.Client(*_urls(cluster), timeout=60)
     client._operations._nodes.current = first
     return client
 
 
-def _appended(key: object, payload: object, size: int) -> apus.Call[typing.Any]:
+def _append_call(key: object, payload: object, size: int) -> apus.Call[typing.Any]:
     options = {"delay": 1, "unique": {"key": f"{key}", "on_repeat": "append", "size": size}}
     return apus.Call(apus.Definition("echo", print), payload, options)
 
 
 def unique(cluster: Cluster, count: int) -> None:
-    """Three clients, one at each node. Each node is killed once while they send."""
+    """Appends payloads to deduplicated tasks from one client per node, kills each node once, and verifies every payload."""
     nodes = len(cluster.ports)
     rounds = max(2, -(-count // (_KEYS * nodes * nodes)))
-    # Of each client and key: the task that each payload went into, in their order.
-    told: dict[tuple[int, int], list[str]] = collections.defaultdict(list)
+    # For each client and key, the ID of the task that each payload was merged into, in submission order.
+    task_ids: dict[tuple[int, int], list[str]] = collections.defaultdict(list)
 
     def send(sender: int, halfway: threading.Event) -> None:
         client = _client(cluster, sender)
         for turn in range(rounds):
             if turn == rounds // 2:
                 halfway.set()
-            handles = client.submit_many(_appended(key, [sender, key, len(told[sender, key])], 200) for key in range(_KEYS))
+            handles = client.submit_many(_append_call(key, [sender, key, len(task_ids[sender, key])], 200) for key in range(_KEYS))
             for key, handle in enumerate(handles):
-                told[sender, key].append(handle.id)
+                task_ids[sender, key].append(handle.id)
 
-    took = 0.0
+    elapsed = 0.0
     with concurrent.futures.ThreadPoolExecutor(nodes) as pool:
         for victim in range(1, nodes + 1):
-            begin, halfway = time.monotonic(), threading.Event()
+            started, halfway = time.monotonic(), threading.Event()
             senders = [pool.submit(send, sender, halfway) for sender in range(nodes)]
             halfway.wait(120)
-            cluster.verb("kill", f"{victim}")
+            cluster.run("kill", f"{victim}")
             for sender in senders:
                 sender.result()
-            took += time.monotonic() - begin
-            cluster.verb("restart", f"{victim}")
+            elapsed += time.monotonic() - started
+            cluster.run("restart", f"{victim}")
             cluster.await_healthy(120)
     client = _client(cluster)
-    batches = {id: client.result(id) for id in {id for ids in told.values() for id in ids}}
-    for (sender_, key), ids in told.items():
-        found = [(id, number) for id in dict.fromkeys(ids) for who, of, number in batches[id] if (who, of) == (sender_, key)]
+    batches = {id: client.result(id) for id in {id for ids in task_ids.values() for id in ids}}
+    for (sender_, key), ids in task_ids.items():
+        found = [(id, number) for id in dict.fromkeys(ids) for from_sender, for_key, number in batches[id]
+            if (from_sender, for_key) == (sender_, key)]
         if found != [(id, number) for number, id in enumerate(ids)]:
             sys.exit(f"bench: the payloads of client {sender_} for key {key} are missing, duplicated or out of order")
-    sent = sum(map(len, told.values()))
-    completed = _completed(client)
+    sent = sum(map(len, task_ids.values()))
+    completed = _listed_task_ids(client)
     if sum(map(len, batches.values())) != sent or completed - batches.keys():
         sys.exit("bench: found payloads or tasks that no submission response reported")
     print(
-        f"{sent:,} submissions to {_KEYS} deduplication keys on {nodes} nodes, each node killed once: {sent / took:,.0f}/s, merged into "
+        f"{sent:,} submissions to {_KEYS} deduplication keys on {nodes} nodes, each node killed once: {sent / elapsed:,.0f}/s, merged into "
         f"{len(batches):,} tasks; every payload appears once and in order")
-    _one_key(cluster, count)
+    _measure_single_key(cluster, count)
 
 
-def _completed(client: apus.Client) -> set[str]:
+def _listed_task_ids(client: apus.Client) -> set[str]:
     ids: set[str] = set()
     cursor = ""
     while True:
@@ -97,17 +98,17 @@ def _completed(client: apus.Client) -> set[str]:
         cursor = f"&cursor={page['next_cursor']}"
 
 
-def _one_key(cluster: Cluster, count: int) -> None:
-    def rate(total: int, at_once: int) -> float:
+def _measure_single_key(cluster: Cluster, count: int) -> None:
+    def rate(total: int, batch_size: int) -> float:
         def send(sender: int) -> None:
             client = _client(cluster, sender % len(cluster.ports))
             for _ in range(each):
-                client.submit_many([_appended("one", 7, 1000)] * at_once)
+                client.submit_many([_append_call("one", 7, 1000)] * batch_size)
 
-        begin, each = time.monotonic(), max(1, total // (4 * at_once))
+        started, each = time.monotonic(), max(1, total // (4 * batch_size))
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
             list(pool.map(send, range(4)))
-        return 4 * each * at_once / (time.monotonic() - begin)
+        return 4 * each * batch_size / (time.monotonic() - started)
 
     print(
         f"4 clients appending to one deduplication key: {rate(count // 20, 1):,.0f} single submissions/s, {rate(count // 2, 500):,.0f}/s in "
@@ -115,7 +116,7 @@ def _one_key(cluster: Cluster, count: int) -> None:
 
 
 def suspended(cluster: Cluster, count: int) -> None:
-    """One node owns all tasks, and is killed. A fifth of them become due in the seconds that follow, the others in an hour."""
+    """Suspends tasks on one node, kills it, and measures how late they resume. A fifth become due just after the kill, the rest in an hour."""
     owner, other = _client(cluster, 1), _client(cluster, 0)
     request = {"worker": "bench", "task_types": ["nap"], "max": 500, "wait": 1}
     owner.call("POST", "/api/leases", request | {"wait": 0})
@@ -131,61 +132,61 @@ def suspended(cluster: Cluster, count: int) -> None:
                 done += len(leases)
 
     soon = count // 5
-    begin = time.monotonic()
+    started = time.monotonic()
     suspend(count - soon, lambda _: {"seconds": 3600})
-    rate = (count - soon) / (time.monotonic() - begin)
+    rate = (count - soon) / (time.monotonic() - started)
     killed = time.time() + 3 * soon / rate + 2
 
     def due_soon(number: int) -> dict[str, typing.Any]:
         due = killed + number / _DUE_RATE
-        # Each tenth waits for a signal, too, which does not come.
+        # Every tenth task also waits for a signal that is never sent.
         return {"seconds": max(0, due - time.time()), "checkpoint": due, "signals": [] if number % 10 else [f"never-{number}"]}
 
     suspend(soon, due_soon)
     running = len(other.call("GET", "/api/tasks?status=processing")["tasks"])
-    begin = time.monotonic()
+    started = time.monotonic()
     other.result(other.submit("noop"))
     print(
         f"{count:,} tasks suspended at {rate:,.0f}/s; afterward {running} tasks hold a slot, and a new task returns its result after "
-        f"{(time.monotonic() - begin) * 1000:.0f} ms")
+        f"{(time.monotonic() - started) * 1000:.0f} ms")
     if running or time.time() > killed:
         sys.exit("bench: some tasks still hold a slot, or became due before the node was killed")
     time.sleep(max(0, killed - time.time()))
-    cluster.verb("kill", "2")
-    late: dict[str, float] = {}
-    while len(late) < soon:
+    cluster.run("kill", "2")
+    start_delays: dict[str, float] = {}
+    while len(start_delays) < soon:
         if time.time() > killed + soon / _DUE_RATE + 60:
-            sys.exit(f"bench: {soon - len(late)} tasks did not start")
+            sys.exit(f"bench: {soon - len(start_delays)} tasks did not start")
         if leases := other.call("POST", "/api/leases", request)["leases"]:
             now = time.time()
-            late = {one["task"]["id"]: now - one["task"]["checkpoint"] for one in leases} | late
+            start_delays = {one["task"]["id"]: now - one["task"]["checkpoint"] for one in leases} | start_delays
             other.call("POST", "/api/leases/outcomes", [{"lease": one["lease"], "result": None} for one in leases])
-    points = statistics.quantiles(late.values(), n=100)
+    percentiles = statistics.quantiles(start_delays.values(), n=100)
     print(
-        f"kill -9 of the owner node, with {soon:,} tasks becoming due at {_DUE_RATE:,}/s: start delay p50 {points[49]:.2f} s, p99 "
-        f"{points[98]:.2f} s, range {min(late.values()):.3f} to {max(late.values()):.2f} s")
+        f"kill -9 of the owner node, with {soon:,} tasks becoming due at {_DUE_RATE:,}/s: start delay p50 {percentiles[49]:.2f} s, p99 "
+        f"{percentiles[98]:.2f} s, range {min(start_delays.values()):.3f} to {max(start_delays.values()):.2f} s")
 
 
 def joined(cluster: Cluster, count: int) -> None:
-    """Steps that return their numbers, and one in Python that adds them up."""
+    """Measures a workflow in which each step returns its number, and a final Python step sums the results."""
     worker = apus.Worker(*_urls(cluster), slots=1)
 
     def total(_: object, context: apus.Context) -> list[float]:
-        begin = time.monotonic()
-        return [sum(context.each_result()), time.monotonic() - begin]
+        started = time.monotonic()
+        return [sum(context.each_result()), time.monotonic() - started]
 
     worker.task("total")(total)
     flow, client = apus.Workflow("numbers"), _client(cluster)
     last = flow.add("total", after=[flow.add("echo", number) for number in range(count)])
     with worker.running():
-        begin = time.monotonic()
+        started = time.monotonic()
         handle = client.submit_workflow(flow)
-        sent = time.monotonic() - begin
+        sent = time.monotonic() - started
         found, reading = client.result(handle[last].id, 600)
         client.result(handle.id)
-        took = time.monotonic() - begin
+        elapsed = time.monotonic() - started
     if found != sum(range(count)):
         sys.exit(f"bench: the sum is {found}, not {sum(range(count))}")
     print(
-        f"{count:,} steps joined by one sum step: submitted in {sent:.1f} s, finished after {took:.1f} s; the last step read all results in "
+        f"{count:,} steps joined by one sum step: submitted in {sent:.1f} s, finished after {elapsed:.1f} s; the last step read all results in "
         f"{reading:.1f} s")

@@ -1,0 +1,1 @@
+"""Workloads and load generators for `scripts/bench`."""
