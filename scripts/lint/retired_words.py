@@ -60,7 +60,7 @@ REPLACEMENTS = {
 RETIRED = {word: advice for words, advice in REPLACEMENTS.items() for word in words.split()}
 
 #: Identifiers that released libraries or standard APIs define, and that therefore cannot be renamed.
-FIXED_IDENTIFIERS: set[str] = set()
+FIXED_IDENTIFIERS: set[str] = {"answered_by"}
 #: Generated files, and programs and recordings of earlier releases.
 EXEMPT_PATHS = re.compile(r"/Released/|python/apus\.py$|/released\.py$|/retired_words\.py$")
 
