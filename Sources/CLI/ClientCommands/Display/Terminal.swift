@@ -79,8 +79,3 @@ actor ProgressLine {
         isVisible = false
     }
 }
-
-/// Formats a duration in seconds with `digits` decimals, such as `0.12s`.
-package func formatDuration(_ duration: Duration, digits: Int = 1) -> String {
-    String(format: "%.\(digits)fs", duration / .seconds(1))
-}

@@ -1,22 +1,6 @@
 import ApusTaskHandlers
 import Foundation
 
-/// An error with an actionable message for the user. The process exits with `code`.
-package struct CommandFailure: Error, CustomStringConvertible {
-    package var message: String
-    package var code: Int32 = 1
-    /// True if a node was reachable but the TLS handshake failed, which is more informative than a missing response.
-    var isTLSFailure = false
-    /// The API's problem document as JSON, if the failure is an error response.
-    var problem: [UInt8]?
-    package var description: String { message }
-
-    package init(_ message: String, code: Int32 = 1) {
-        self.message = message
-        self.code = code
-    }
-}
-
 /// The directory of a local cluster. It holds `cluster.json`, `redis/`, and `node-I/log` and `node-I/data` for every
 /// node.
 package struct LocalClusterDirectory: Sendable {

@@ -225,9 +225,3 @@ struct TopTable {
         return String(repeating: "■", count: min(busy, all)) + String(repeating: "□", count: max(0, all - busy))
     }
 }
-
-/// Formats seconds for a narrow column: `12ms`, `1.8s`, `45s`, `5m`.
-func formatShortDuration(_ seconds: Double) -> String {
-    if seconds < 0.0995 { return "\(Int((max(0, seconds) * 1000).rounded()))ms" }
-    return seconds < 9.95 ? String(format: "%.1fs", seconds) : formatAge(seconds)
-}

@@ -1,24 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
 
-extension CommandFailure {
-    /// Prints the error to standard error: as `Error: MESSAGE`, or as one line of JSON if the command line has `--json`.
-    package func report(arguments: [String]) {
-        guard Self.wantsJSON(arguments) else { return printError(message) }
-        printToStandardError(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)))
-    }
-
-    /// Returns whether `--json` was given. It checks the raw arguments, because a usage error leaves no parsed command.
-    package static func wantsJSON(_ arguments: [String]) -> Bool { arguments.prefix { $0 != "--" }.contains("--json") }
-
-    var json: [UInt8] {
-        var error = JSONFields("message", substituteProgramName(in: message))
-        error.add("exit_code", Int(code))
-        error.add("problem", problem.map { RawJSON($0) })
-        return JSONFields("error", error).bytes
-    }
-}
-
 extension ProblemDocument {
     /// Formats the problem as an error message. Request fields are named after the options in `arguments` that set
     /// them.

@@ -1,0 +1,36 @@
+import ApusAPIModel
+import ApusPrimitives
+
+/// An error with an actionable message for the user. The process exits with `code`.
+package struct CommandFailure: Error, CustomStringConvertible {
+    package var message: String
+    package var code: Int32 = 1
+    /// True if a node was reachable but the TLS handshake failed, which is more informative than a missing response.
+    var isTLSFailure = false
+    /// The API's problem document as JSON, if the failure is an error response.
+    var problem: [UInt8]?
+    package var description: String { message }
+
+    package init(_ message: String, code: Int32 = 1) {
+        self.message = message
+        self.code = code
+    }
+}
+
+extension CommandFailure {
+    /// Prints the error to standard error: as `Error: MESSAGE`, or as one line of JSON if the command line has `--json`.
+    package func report(arguments: [String]) {
+        guard Self.wantsJSON(arguments) else { return printError(message) }
+        printToStandardError(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)))
+    }
+
+    /// Returns whether `--json` was given. It checks the raw arguments, because a usage error leaves no parsed command.
+    package static func wantsJSON(_ arguments: [String]) -> Bool { arguments.prefix { $0 != "--" }.contains("--json") }
+
+    var json: [UInt8] {
+        var error = JSONFields("message", substituteProgramName(in: message))
+        error.add("exit_code", Int(code))
+        error.add("problem", problem.map { RawJSON($0) })
+        return JSONFields("error", error).bytes
+    }
+}
