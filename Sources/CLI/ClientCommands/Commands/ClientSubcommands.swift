@@ -70,8 +70,9 @@ struct TasksCommand: ParsableCommand {
 /// Validates node settings as a node would at startup. The server implements this protocol, because it defines the
 /// rules.
 package protocol NodeSettingsValidator: SendableMetatype {
-    /// Throws if a node would not start with these settings.
+    /// Returns the settings in the form that every release accepts: under their released names, and with numbers that
+    /// have no unit. Throws if a node would not start with them.
     ///
-    /// - Parameter aliases: Flags that were given under their former names.
-    static func validate(_ flags: [NodeSetting: String], aliases: [NodeSetting: String]) throws
+    /// - Parameter options: The values of the given flags, by the key or alias that each flag uses.
+    static func releasedSettings(from options: [String: String]) throws -> [String: String]
 }

@@ -51,8 +51,8 @@ struct LocalNodeLauncher {
         var environment = ProcessInfo.processInfo.environment
         if let redis = state.redis, let password = try home.redisPassword(of: state) {
             // An inherited value under the other name would conflict with this one.
-            environment[NodeSetting.redis.environmentName] = nil
-            environment[NodeSetting.redis.releasedEnvironmentName] = "redis://:\(password)@127.0.0.1:\(redis.port)/0"
+            environment[LocalNodeSetting.redis.environmentName] = nil
+            environment[LocalNodeSetting.redis.releasedEnvironmentName] = "redis://:\(password)@127.0.0.1:\(redis.port)/0"
         }
         node.process = try launchDetached(
             executable, arguments(of: node, in: state), environment: environment, log: home.logFile(of: node))
@@ -70,9 +70,9 @@ struct LocalNodeLauncher {
             state.cluster,
         ]
         if state.isPrivate == true {
-            arguments += [NodeSetting.clusterKey.flag, home.keyFile, NodeSetting.tokens.flag, "required"]
+            arguments += ["--cluster-key", home.keyFile, "--tokens", "required"]
         } else if let redis = state.redis {
-            arguments += [NodeSetting.redis.releasedFlag, "redis://127.0.0.1:\(redis.port)/0"]
+            arguments += [LocalNodeSetting.redis.releasedFlag, "redis://127.0.0.1:\(redis.port)/0"]
         }
         // Without Redis the first seed bootstraps the cluster, so every node gets the same list, which includes itself.
         let seeds = state.nodes.filter { state.redis == nil || $0.index != node.index }.map {
@@ -81,14 +81,14 @@ struct LocalNodeLauncher {
         if !seeds.isEmpty { arguments += ["--seeds", seeds.joined(separator: ",")] }
         // The nodes inherit settings from the environment, and a flag would override them.
         if !isSetInEnvironment(.webhookSecrets), FileManager.default.fileExists(atPath: home.secretsFile) {
-            arguments += [NodeSetting.webhookSecrets.releasedFlag, home.secretsFile]
+            arguments += [LocalNodeSetting.webhookSecrets.releasedFlag, home.secretsFile]
         }
-        if !isSetInEnvironment(.backups) { arguments += [NodeSetting.backups.flag, home.backupDirectory] }
+        if !isSetInEnvironment(.backups) { arguments += [LocalNodeSetting.backups.flag, home.backupDirectory] }
         for (key, value) in (node.settings ?? [:]).sorted(by: { $0.key < $1.key }) { arguments += ["--" + key, value] }
         return arguments
     }
 
-    private func isSetInEnvironment(_ setting: NodeSetting) -> Bool {
+    private func isSetInEnvironment(_ setting: LocalNodeSetting) -> Bool {
         [setting.environmentName, setting.releasedEnvironmentName].contains {
             ProcessInfo.processInfo.environment[$0]?.isEmpty == false
         }

@@ -121,13 +121,3 @@ struct CompletionCommand: ParsableCommand {
         throw CleanExit.message(ApusCommand.completionScript(for: known))
     }
 }
-
-extension NodeSettings: NodeSettingsValidator {
-    static func validate(_ flags: [NodeSetting: String], aliases: [NodeSetting: String]) throws(SettingsError) {
-        _ = try NodeSettings(
-            SettingSources(
-                flags: flags, aliases: aliases,
-                environment: ProcessInfo.processInfo.environment.filter { $0.key == "HOME" }),
-            processors: 1)
-    }
-}

@@ -42,14 +42,11 @@ struct NodeCommand: AsyncParsableCommand {
         SubprocessCommand(arguments: CommandLine.arguments.dropFirst() + ["--attempt"])
     }
 
-    var flags: [NodeSetting: String] {
-        let groups = [cluster.flags, network.flags, security.flags, storage.flags, tasks.flags, monitoring.flags]
-        return groups.reduce(into: [:]) { all, group in
-            for case (let setting, let value?) in group { all[setting] = value }
-        }
+    /// The values of the given setting flags, by setting key or alias.
+    var options: [String: String] {
+        let groups: [any SettingFlags] = [cluster, network, security, storage, tasks, monitoring, aliases]
+        return groups.reduce(into: [:]) { all, group in all.merge(group.options) { $1 } }
     }
-
-    var aliasFlags: [NodeSetting: String] { aliases.flags.compactMapValues { $0 } }
 
     func validate() throws {
         guard json, !printConfig else { return }
@@ -69,9 +66,8 @@ struct NodeCommand: AsyncParsableCommand {
             }
         }
         // An attempt does not contact other nodes, and must not fail because the key file is being rewritten.
-        let flags = attempt ? flags.merging([.clusterKey: ""]) { $1 } : flags
-        let sources = SettingSources(
-            flags: flags, aliases: aliasFlags, environment: ProcessInfo.processInfo.environment, file: file)
+        let options = attempt ? options.merging([NodeSetting.clusterKey.key: ""]) { $1 } : options
+        let sources = SettingSources(options: options, environment: ProcessInfo.processInfo.environment, file: file)
         var settings: NodeSettings
         do {
             settings = try NodeSettings(sources, processors: Processors.available)
@@ -86,7 +82,7 @@ struct NodeCommand: AsyncParsableCommand {
         }
         let format = LogFormat(settings.logFormat, journalStream: ProcessInfo.processInfo.environment["JOURNAL_STREAM"])
         var warnings = sources.warnings
-        let lock = try settings.resolveNameAndDirectory(warnings: &warnings)
+        let lock = try settings.configuration.resolveNameAndDirectory(warnings: &warnings)
         try await NodeRunner(settings: settings, format: format, lock: lock).run(warnings)
     }
 
@@ -96,8 +92,8 @@ struct NodeCommand: AsyncParsableCommand {
         let rows = settings.displayValues.flatMap { setting, value -> [(key: String, value: String, source: String)] in
             let source = (sources.values[setting]?.origin ?? .defaultValue).description
             guard isForScript else { return [(setting.key, value, source)] }
-            let released = (setting.releasedKey, settings.plainNumber(of: setting) ?? value, source)
-            return setting.key == setting.releasedKey ? [released] : [(setting.key, value, source), released]
+            let released = (setting.releasedKey, setting.plainNumber(settings) ?? value, source)
+            return setting.alias == nil ? [released] : [(setting.key, value, source), released]
         }
         if json {
             var document: [String: [String: String?]] = [:]

@@ -68,26 +68,26 @@ struct AutoNamedDirectory {
     }
 }
 
-extension NodeSettings {
+extension NodeConfiguration {
     /// Determines the final name and data directory. Returns the directory lock for `--name auto`, and nil for a node
     /// with an explicit name.
     mutating func resolveNameAndDirectory(warnings: inout [String]) throws -> DirectoryLock? {
         guard name.rawValue == AutoNamedDirectory.automatic else {
             // A node that is explicitly given its generated name keeps using its subdirectory.
-            let subdirectory = "\(data)/\(name)"
-            if !AutoNamedDirectory.containsNodeData(data), AutoNamedDirectory.containsNodeData(subdirectory) {
+            let subdirectory = "\(dataDirectory)/\(name)"
+            if !AutoNamedDirectory.containsNodeData(dataDirectory), AutoNamedDirectory.containsNodeData(subdirectory) {
                 setDataDirectory(to: subdirectory)
             }
             return nil
         }
-        let directory = try AutoNamedDirectory.acquire(in: data, of: cluster, warnings: &warnings)
+        let directory = try AutoNamedDirectory.acquire(in: dataDirectory, of: cluster, warnings: &warnings)
         name = directory.name
         setDataDirectory(to: directory.path)
         return directory.lock
     }
 
     private mutating func setDataDirectory(to directory: String) {
-        if work == data + "/work" { work = directory + "/work" }
-        data = directory
+        if workDirectory == dataDirectory + "/work" { workDirectory = directory + "/work" }
+        dataDirectory = directory
     }
 }

@@ -14,7 +14,7 @@ import Logging
 
 /// Assembles a node and its servers from the settings, and runs them until shutdown.
 struct NodeRunner {
-    let settings: NodeSettings
+    private let settings: NodeSettings
     private let format: LogFormat
     private let logLevel: SharedLogLevel
     private let logger: Logger
@@ -29,12 +29,13 @@ struct NodeRunner {
         self.settings = settings
         self.lock = lock
         self.format = format
+        let name = settings.configuration.name
         let level = SharedLogLevel(settings.logLevel)
         logLevel = level
-        logger = Logger(label: "apus.\(settings.name)") { _ in
-            NodeLogHandler(settings.name, format: format, level: level)
+        logger = Logger(label: "apus.\(name)") { _ in
+            NodeLogHandler(name, format: format, level: level)
         }
-        (traces, traceWarnings) = NodeTracing.make(for: settings.name, logger)
+        (traces, traceWarnings) = NodeTracing.make(for: name, logger)
     }
 
     /// Logs the startup warnings, and runs the node until shutdown.
@@ -57,13 +58,14 @@ struct NodeRunner {
     }
 
     private func run() async throws {
+        let configuration = settings.configuration
         let files = OpenFileLimit.raiseToMaximum()
-        if settings.programs != nil, files.maxPrograms < settings.slots {
+        if settings.programs != nil, files.maxPrograms < configuration.slots {
             logger.warning(
                 "the open file limit allows fewer concurrent `exec` tasks than there are slots",
                 metadata: ["programs": "\(files.maxPrograms)", "reason": "\(OpenFileLimit.advice)"])
         }
-        let seeds = settings.seeds.map { Seed(resolving: $0) }
+        let seeds = configuration.seeds.map { Seed(resolving: $0.name) }
         let certificateReloader = try settings.httpCertificate.map {
             try CertificateReloader(certificate: $0, key: settings.httpCertificateKey ?? $0)
         }
@@ -75,7 +77,7 @@ struct NodeRunner {
         let node: Node
         do {
             node = try Node(
-                try await makeConfiguration(seeds, certificateReloader), registry: settings.redis,
+                try await makeConfiguration(seeds, certificateReloader), registry: settings.redis.value,
                 handlers: Self.builtinHandlers(settings, outbound, subprocess: NodeCommand.attemptProgram) + [
                     nested, backups,
                 ],
@@ -90,31 +92,31 @@ struct NodeRunner {
         backups.connect(to: node.service)
         // Emails stay private even in a work directory that others may read. The `email` handler reports a failure to
         // create the outbox.
-        if settings.mailServer == nil { mkdir(settings.work + "/outbox", 0o700) }
+        if settings.mailServer.value == nil { mkdir(configuration.workDirectory + "/outbox", 0o700) }
         var limits = ServerSettings()
         // The normal and the read-only listener share the connection limit.
-        let addresses = settings.readOnly == nil ? 1 : 2
+        let addresses = configuration.readOnlyHTTP == nil ? 1 : 2
         limits.connections = min(limits.connections, max(16, files.maxClientConnections / addresses))
-        let gate = TokenAuthenticator(
+        let authenticator = TokenAuthenticator(
             node.service,
-            addresses: [settings.http, settings.readOnly, settings.peer, settings.gossip].compactMap(\.self),
-            isAlwaysRequired: settings.tokens == .required)
-        gate.setRootTokens(settings.clusterKey?.keys.rootTokens ?? [])
+            addresses: [configuration.http, configuration.readOnlyHTTP, configuration.peer, configuration.gossip].compactMap(\.self),
+            isAlwaysRequired: configuration.alwaysRequiresTokens)
+        authenticator.setRootTokens(settings.clusterKey?.keys.rootTokens ?? [])
         let clients = certificateReloader?.secureNetwork(for: node) ?? node.clientNetwork
         var servers: [APIServer] = []
-        for case (let address?, let isReadOnly) in [(settings.http, false), (settings.readOnly, true)] {
+        for case (let address?, let isReadOnly) in [(configuration.http, false), (configuration.readOnlyHTTP, true)] {
             servers.append(
                 APIServer(
                     service: node.service, address: address, on: clients, scheduler: node.scheduler,
                     settings: limits, publicOrigins: settings.publicURL, isReadOnly: isReadOnly,
                     isSecure: certificateReloader != nil,
-                    authenticator: gate, sibling: servers.first, logger: logger))
+                    authenticator: authenticator, sibling: servers.first, logger: logger))
         }
         let endpoints = EndpointWorker(
-            at: node.service, client: outbound, secrets: settings.webhookSecrets, logger: logger)
+            at: node.service, client: outbound, secrets: settings.webhookSecrets.value, logger: logger)
         let watch = Task { [logger] in await SeedResolver(node: node, logger: logger).run(startingWith: seeds) }
         defer { watch.cancel() }
-        let keys = Task { [settings] in await settings.clusterKey?.watchKeyFile(for: node, gate) }
+        let keys = Task { [settings] in await settings.clusterKey?.watchKeyFile(for: node, authenticator) }
         defer { keys.cancel() }
         do {
             try await NodeLifecycle(node: node, servers: servers, endpoints: endpoints, logger: logger, format: format)
@@ -132,7 +134,7 @@ struct NodeRunner {
         _ settings: NodeSettings, _ outbound: OutboundHTTP, subprocess: SubprocessCommand?
     ) -> [any TaskHandler] {
         BuiltinHandlers.all(
-            http: outbound, secrets: settings.webhookSecrets, mail: settings.mailServer, programs: settings.programs,
+            http: outbound, secrets: settings.webhookSecrets.value, mail: settings.mailServer.value, programs: settings.programs,
             secretDirectory: settings.secrets, subprocess: subprocess)
     }
 
@@ -145,39 +147,28 @@ struct NodeRunner {
     }
 
     private func resolveAdvertisedHost() async throws -> String {
-        guard settings.advertise == AdvertiseAddress.automatic else { return settings.advertise }
-        guard settings.peer.isWildcard else { return settings.peer.host }
-        let sharedEndpoints = (settings.redis.map { [Address(host: $0.host, port: $0.port)] } ?? []) + settings.seeds
-        let found = try await AdvertiseAddress.detect(sharedEndpoints, ipv4Only: settings.peer.host == "0.0.0.0")
+        let configuration = settings.configuration
+        guard configuration.advertise == AdvertiseAddress.automatic else { return configuration.advertise }
+        guard configuration.peer.isWildcard else { return configuration.peer.host }
+        let sharedEndpoints = (settings.redis.value.map { [Address(host: $0.host, port: $0.port)] } ?? []) + configuration.seeds.map(\.name)
+        let found = try await AdvertiseAddress.detect(sharedEndpoints, ipv4Only: configuration.peer.host == "0.0.0.0")
         logger.info("detected the address to advertise", metadata: ["host": "\(found)"])
         return found
     }
 
+    /// Completes the node's configuration with resolved addresses and with the state that this process provides.
     private func makeConfiguration(_ seeds: [Seed], _ certificateReloader: CertificateReloader?) async throws
         -> NodeConfiguration
     {
-        var configuration = NodeConfiguration(
-            name: settings.name, cluster: settings.cluster, http: settings.http, peer: settings.peer,
-            gossip: settings.gossip, advertise: try await resolveAdvertisedHost(), dataDirectory: settings.data,
-            workDirectory: settings.work, seeds: seeds, slots: settings.slots, maxQueued: settings.maxQueued,
-            maxQueuedBytes: settings.maxQueuedBytes, copies: UInt8(settings.replicas), sync: settings.sync,
-            onPartition: settings.onPartition)
+        var configuration = settings.configuration
+        configuration.advertise = try await resolveAdvertisedHost()
+        configuration.seeds = seeds
         configuration.keys = settings.clusterKey?.keys
-        configuration.isTrustedNetwork = settings.isTrustedNetwork
-        configuration.minCopies = settings.minReplicas
-        configuration.readOnlyHTTP = settings.readOnly
-        configuration.alwaysRequiresTokens = settings.tokens == .required
-        configuration.queues = settings.queues
+        configuration.signsCallbacks = settings.webhookSecrets.value != nil
         configuration.logLevel = logLevel
         if let certificateReloader { configuration.certificate = { certificateReloader.state } }
         configuration.logLoss = { StandardError.shared.loss }
         configuration.onTaskFinished = traces?.export
-        configuration.fileRetention = settings.fileRetention == .zero ? nil : settings.fileRetention
-        configuration.archiveBytes = settings.archiveBytes
-        configuration.usesIOUring = settings.usesIOUring
-        configuration.grafana = settings.grafana
-        configuration.metricsQueues = settings.metricsQueues
-        configuration.signsCallbacks = settings.webhookSecrets != nil
         return configuration
     }
 }

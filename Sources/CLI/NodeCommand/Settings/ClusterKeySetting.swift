@@ -5,7 +5,7 @@ import ApusSecurity
 import Glibc
 
 /// The `cluster-key` setting: the keys, and the file from which they are reloaded.
-struct ClusterKeySetting: Equatable, Sendable {
+struct ClusterKeySetting: Sendable {
     var keys: KeyRing
     /// The key file. Nil if the setting contains the keys themselves, in which case changing them requires a restart.
     var file: String?
@@ -20,7 +20,7 @@ struct ClusterKeySetting: Equatable, Sendable {
 
     /// Passes changes of the key file to the node until the task is cancelled. An invalid file leaves the keys
     /// unchanged.
-    func watchKeyFile(for node: Node, _ gate: TokenAuthenticator) async {
+    func watchKeyFile(for node: Node, _ authenticator: TokenAuthenticator) async {
         guard let file else { return }
         await WatchedFiles(paths: [file]).watch(startingWith: []) { readResult in
             let keys = Result { () throws(KeyRing.Invalid) in
@@ -29,34 +29,9 @@ struct ClusterKeySetting: Equatable, Sendable {
                 case .failure(let error): throw .unreadable(error.description)
                 }
             }
-            if case .success(let ring) = keys { gate.setRootTokens(ring.rootTokens) }
+            if case .success(let ring) = keys { authenticator.setRootTokens(ring.rootTokens) }
             node.setKeys(keys)
             return true
-        }
-    }
-}
-
-extension SettingReader {
-    /// Reads `cluster-key`: a file path, or the keys themselves unless given as a flag. Error messages never quote a
-    /// key.
-    mutating func readClusterKey() -> ClusterKeySetting? {
-        guard let input = rawValue(of: .clusterKey), !input.text.isEmpty else { return nil }
-        let file = KeyRing.containsKey(input.text) ? nil : input.text
-        if file == nil, case .flag = input.origin {
-            addProblem(NodeSetting.clusterKey.secretInFlagMessage("a key", at: input.origin))
-            return nil
-        }
-        do throws(KeyRing.Invalid) {
-            return ClusterKeySetting(keys: try KeyRing.read(setting: input.text), file: file)
-        } catch {
-            addProblem("\(input.origin): \(file.map { "`\($0)`" } ?? "the value") \(error)")
-            return nil
-        }
-    }
-
-    mutating func readBool(_ setting: NodeSetting) -> Bool {
-        readValue(setting, defaultValue: false, "yes or no") {
-            ["yes": true, "true": true, "no": false, "false": false][$0]
         }
     }
 }

@@ -122,28 +122,3 @@ enum ConfigFile {
             + (scalar.properties.name.map { " (\($0.lowercased()))" } ?? "")
     }
 }
-
-extension NodeSetting {
-    /// The documented names, followed by their aliases.
-    static var allKeys: [String] {
-        allCases.map(\.key) + allCases.filter { $0.key != $0.releasedKey }.map(\.releasedKey)
-    }
-
-    /// Returns the message for a secret that was passed as a flag. The message does not quote the secret.
-    func secretInFlagMessage(_ secret: String, at origin: SettingOrigin) -> String {
-        "\(origin): \(secret) on the command line is visible to every user of this machine; put the value in a file and "
-            + "pass its path, or set \(environmentName)"
-    }
-
-    var isCreatedDirectory: Bool { [.data, .work, .backups].contains(self) }
-
-    /// Whether the value is a path, or may be one.
-    var isPath: Bool {
-        isCreatedDirectory
-            || [
-                .programs, .secrets, .httpCertificate, .httpCertificateKey, .redis, .clusterKey, .webhookSecrets,
-                .smtp,
-            ]
-            .contains(self)
-    }
-}

@@ -4,7 +4,28 @@ import ArgumentParser
 // The flags of `apus node`, in the groups that `--help` shows. Every value is a string, because `NodeSettings` parses
 // flags, environment variables and the configuration file in the same way.
 
-struct ClusterFlags: ParsableArguments {
+/// A group of flags in which every property is an `@Option` of type `String?`, named after the key or alias of a
+/// `NodeSetting` in camel case.
+protocol SettingFlags: ParsableArguments {}
+
+extension SettingFlags {
+    /// The values of the given flags, by setting key or alias. Reflection finds them, so a new option needs no other code.
+    var options: [String: String] {
+        var options: [String: String] = [:]
+        for case (let label?, let option as Option<String?>) in Mirror(reflecting: self).children {
+            guard let value = option.wrappedValue else { continue }
+            // The storage of the wrapped property `publicURL` has the label `_publicURL`, and its key is `public-url`.
+            let name = label.dropFirst().lowercased()
+            guard let key = NodeSetting.allKeys.first(where: { $0.replacing("-", with: "") == name }) else {
+                preconditionFailure("the option \(label) is not in the table of settings")
+            }
+            options[key] = value
+        }
+        return options
+    }
+}
+
+struct ClusterFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             """
@@ -54,17 +75,9 @@ struct ClusterFlags: ParsableArguments {
             uses Redis as a tiebreaker instead. (default: survive)
             """, valueName: "policy"))
     var onPartition: String?
-
-    var flags: [NodeSetting: String?] {
-        [
-            .name: name, .cluster: cluster, .seeds: seeds, .redis: redis, .replicas: replicas,
-            .minReplicas: minReplicas,
-            .onPartition: onPartition,
-        ]
-    }
 }
 
-struct NetworkFlags: ParsableArguments {
+struct NetworkFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             "Listen address for the HTTP API and the dashboard. (default: 127.0.0.1:8000)", valueName: "address"))
@@ -97,13 +110,9 @@ struct NetworkFlags: ParsableArguments {
             the seeds. (default: the host of --peer)
             """, valueName: "ip"))
     var advertise: String?
-
-    var flags: [NodeSetting: String?] {
-        [.http: http, .readOnly: readOnly, .publicURL: publicURL, .peer: peer, .gossip: gossip, .advertise: advertise]
-    }
 }
 
-struct SecurityFlags: ParsableArguments {
+struct SecurityFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             """
@@ -167,18 +176,9 @@ struct SecurityFlags: ParsableArguments {
             where each secret may be sent. (default: none)
             """, valueName: "directory"))
     var secrets: String?
-
-    var flags: [NodeSetting: String?] {
-        [
-            .clusterKey: clusterKey, .tokens: tokens, .trustedNetwork: trustedNetwork,
-            .httpCertificate: httpCertificate,
-            .httpCertificateKey: httpCertificateKey, .outbound: outbound, .webhookSecrets: webhookSecrets,
-            .secrets: secrets,
-        ]
-    }
 }
 
-struct StorageFlags: ParsableArguments {
+struct StorageFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             "Directory for the journal and other persistent state. (default: apus-data/NAME)", valueName: "directory"))
@@ -219,16 +219,9 @@ struct StorageFlags: ParsableArguments {
         help: ArgumentHelp(
             "Maximum disk space for the archive of finished tasks. 0 disables it. (default: 256M)", valueName: "size"))
     var archiveSize: String?
-
-    var flags: [NodeSetting: String?] {
-        [
-            .data: data, .work: work, .backups: backups, .sync: sync, .ioUring: ioUring, .fileRetention: fileRetention,
-            .archiveSize: archiveSize,
-        ]
-    }
 }
 
-struct TaskFlags: ParsableArguments {
+struct TaskFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             "Number of tasks to run concurrently, from 1 to 1024. (default: 2 per CPU core)", valueName: "n"))
@@ -268,16 +261,9 @@ struct TaskFlags: ParsableArguments {
         help: ArgumentHelp(
             "Directory of the programs that `exec` tasks may run. (default: none)", valueName: "directory"))
     var programs: String?
-
-    var flags: [NodeSetting: String?] {
-        [
-            .slots: slots, .queues: queues, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .smtp: smtp,
-            .programs: programs,
-        ]
-    }
 }
 
-struct MonitoringFlags: ParsableArguments {
+struct MonitoringFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             "Log level: trace, debug, info, notice, warning, error or critical. (default: info)", valueName: "level"))
@@ -306,14 +292,10 @@ struct MonitoringFlags: ParsableArguments {
             none)
             """, valueName: "url"))
     var grafana: String?
-
-    var flags: [NodeSetting: String?] {
-        [.logLevel: logLevel, .logFormat: logFormat, .metricsQueues: metricsQueues, .grafana: grafana]
-    }
 }
 
 /// The former names of settings. They are separate options so that conflicting values can be detected.
-struct AliasFlags: ParsableArguments {
+struct AliasFlags: SettingFlags {
     @Option(help: NodeSetting.redis.aliasHelp)
     var registry: String?
 
@@ -337,11 +319,4 @@ struct AliasFlags: ParsableArguments {
 
     @Option(help: NodeSetting.archiveSize.aliasHelp)
     var registerBytes: String?
-
-    var flags: [NodeSetting: String?] {
-        [
-            .redis: registry, .replicas: copies, .minReplicas: minCopies, .onPartition: onSplit, .trustedNetwork: open,
-            .webhookSecrets: callbackSecrets, .fileRetention: keepFiles, .archiveSize: registerBytes,
-        ]
-    }
 }

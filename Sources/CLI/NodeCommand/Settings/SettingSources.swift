@@ -14,21 +14,25 @@ struct SettingSources: Sendable {
     private(set) var warnings: [String] = []
     let configPath: String?
 
+    /// Environment variables that have the prefix but are not node settings: the local cluster's directory, the URL and
+    /// token of client commands, and the command name shown in hints.
+    private static let otherEnvironmentNames: Set<String> = ["APUS_HOME", "APUS_URL", "APUS_TOKEN", "APUS_CALLED_AS"]
+
     /// Collects the settings from all sources.
     ///
-    /// - Parameter aliases: Flags that were given under their former names.
+    /// - Parameter options: The values of the given flags, by the key or alias that each flag uses.
     init(
-        flags: [NodeSetting: String] = [:], aliases: [NodeSetting: String] = [:], environment: [String: String] = [:],
+        options: [String: String] = [:], environment: [String: String] = [:],
         file: (path: String, text: String)? = nil
     ) {
         configPath = file?.path
         let entries = file.map { readConfigFile($0.text, path: $0.path) } ?? []
         readEnvironment(environment)
-        for setting in NodeSetting.allCases {
-            if let text = aliases[setting] { set(setting, to: text, from: .flag(setting.releasedFlag)) }
-            if let text = flags[setting] { set(setting, to: text, from: .flag(setting.flag)) }
+        for setting in NodeSetting.all {
+            if let alias = setting.alias, let text = options[alias] { set(setting, to: text, from: .flag(setting.releasedFlag)) }
+            if let text = options[setting.key] { set(setting, to: text, from: .flag(setting.flag)) }
         }
-        for setting in NodeSetting.allCases where setting.isPath {
+        for setting in NodeSetting.all where setting.isPath {
             guard let (text, origin) = values[setting] else { continue }
             let path = expandingHome(in: text, from: origin, home: environment["HOME"])
             values[setting]?.text = path
@@ -36,7 +40,7 @@ struct SettingSources: Sendable {
             if case .file = origin { literal = entries.first { $0.setting == setting }?.literal ?? text }
             if literal != path { checkLiteralDirectory(literal, insteadOf: path, of: setting, from: origin) }
         }
-        // Dropped: `SettingReader` reports an invalid URL.
+        // Dropped: `SettingFormat.redisURL` reports an invalid URL.
         if let redis = values[.redis], case .flag = redis.origin, (try? RedisURL(redis.text))?.password != nil {
             warnings.append(NodeSetting.redis.secretInFlagMessage("a password", at: redis.origin))
         }
@@ -114,10 +118,10 @@ struct SettingSources: Sendable {
 
     private mutating func readEnvironment(_ environment: [String: String]) {
         for name in environment.keys.sorted() where name.hasPrefix(NodeSetting.environmentPrefix) {
-            if NodeSetting.otherEnvironmentNames.contains(name) { continue }
+            if Self.otherEnvironmentNames.contains(name) { continue }
             guard let setting = NodeSetting(environmentName: name) else {
                 if isKubernetesVariable(name, environment[name] ?? "") { continue }
-                let known = NodeSetting.allCases.flatMap { [$0.environmentName, $0.releasedEnvironmentName] }
+                let known = NodeSetting.all.flatMap { [$0.environmentName, $0.releasedEnvironmentName] }
                 warnings.append(
                     "ignoring unknown environment variable `\(name)`" + Self.spellingHint(name, among: known))
                 continue

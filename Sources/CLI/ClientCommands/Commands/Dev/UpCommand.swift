@@ -97,19 +97,16 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
     /// Names and values are in the form that released versions accept, since one of those may start the nodes.
     var nodeSettings: [String: String] {
         get throws {
-            let options: [NodeSetting: String?] = [
-                .slots: slots, .sync: sync, .replicas: replicas, .maxQueued: maxQueued,
-                .maxQueuedBytes: maxQueuedBytes, .onPartition: onPartition, .outbound: outbound,
+            let options: [String: String?] = [
+                "slots": slots, "sync": sync, "replicas": replicas, "max-queued": maxQueued,
+                "max-queued-bytes": maxQueuedBytes, "on-partition": onPartition, "outbound": outbound,
+                "copies": aliases.copies, "on-split": aliases.onSplit,
             ]
-            let flags = options.compactMapValues { $0 }
             do {
-                try Validator.validate(flags, aliases: aliases.flags)
+                return try Validator.releasedSettings(from: options.compactMapValues { $0 })
             } catch {
                 throw CommandFailure("\(error)")
             }
-            var settings = flags.merging(aliases.flags) { $1 }
-            if let bytes = maxQueuedBytes.flatMap(ByteSize.parse) { settings[.maxQueuedBytes] = String(bytes) }
-            return Dictionary(uniqueKeysWithValues: settings.map { ($0.key.releasedKey, $0.value) })
         }
     }
 
@@ -153,7 +150,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             }
             state.cluster = cluster
         }
-        guard settings[NodeSetting.replicas.releasedKey] == nil || state.nodes.isEmpty else {
+        guard settings[LocalNodeSetting.replicas.releasedKey] == nil || state.nodes.isEmpty else {
             throw existingClusterError("cannot change the number of replicas of an existing cluster")
         }
         if isPrivate, state.isPrivate != true {
@@ -237,14 +234,9 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
 
 /// The former names of `up`'s settings.
 struct UpAliasOptions: ParsableArguments {
-    @Option(help: NodeSetting.replicas.aliasHelp)
+    @Option(help: LocalNodeSetting.replicas.aliasHelp)
     var copies: String?
 
-    @Option(help: NodeSetting.onPartition.aliasHelp)
+    @Option(help: LocalNodeSetting.onPartition.aliasHelp)
     var onSplit: String?
-
-    var flags: [NodeSetting: String] {
-        let options: [NodeSetting: String?] = [.replicas: copies, .onPartition: onSplit]
-        return options.compactMapValues { $0 }
-    }
 }
