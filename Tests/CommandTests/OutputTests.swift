@@ -37,18 +37,23 @@ import Testing
             ),
             (#"\.standard(Output|Error)\b"#, ["Output.swift"]),
             (#"\b(write|FileHandle)\((fileDescriptor: )?(STD(OUT|ERR)_FILENO|[12]\b)"#, ["AlternateScreen.swift"]),
-            (#"\bwriteWhole\("#, ["Output.swift", "StandardError.swift"]),
+            (#"\bwriteAll\("#, ["Output.swift", "StandardError.swift"]),
             (#"StandardError(\.shared)?\.write\b"#, ["Output.swift", "NodeLog.swift"]),
-            (#"\bwriteToOutput\("#, ["Output.swift", "AlternateScreen.swift", "StatusWatch.swift", "Logs.swift"]),
-            (#"\brawOutput\b"#, ["Output.swift", "Files.swift", "BackupDestination.swift"]),
-            (#"\bCleanExit\b|exit\(withError"#, ["Apus.swift"]),
+            (
+                #"\bwriteToOutput\("#,
+                ["Output.swift", "AlternateScreen.swift", "StatusWatch.swift", "LogsCommand.swift"]
+            ),
+            (#"\brawOutput\b"#, ["Output.swift", "FileCommands.swift", "BackupDestination.swift"]),
+            (#"\bCleanExit\b|exit\(withError"#, ["ApusCommand.swift"]),
         ] as [(String, Set<String>)])
     func noCommandBypassesTheEscaping(pattern: String, allowed: Set<String>) throws {
         let expression = try NSRegularExpression(pattern: pattern)
         let users = try Self.sources.get().filter { _, text in
             expression.firstMatch(in: text, range: NSRange(location: 0, length: text.utf16.count)) != nil
         }
-        #expect(Set(users.map(\.name)) == allowed, "print with `say` or `complain`, which escape control characters")
+        #expect(
+            Set(users.map(\.name)) == allowed,
+            "print with `printOutput` or `printToStandardError`, which escape control characters")
     }
 
     private static let sources = Result {

@@ -54,13 +54,15 @@ struct LocalClusterDirectoryTests {
         let arguments = try LocalNodeLauncher(home: home).arguments(of: node, in: state)
         let command = try NodeCommand.parse(Array(arguments.dropFirst()))
         let settings = try NodeSettings(
-            SettingSources(flags: command.flags, aliases: command.aliasFlags), processors: 1)
+            SettingSources(options: command.options), processors: 1)
         #expect(arguments[0] == "node")
-        #expect(settings.name.rawValue == "node-2" && settings.cluster == "here")
-        #expect(settings.http.port == 8001 && settings.peer.port == 9001 && settings.gossip.port == 9001)
-        #expect(settings.data == directory.path + "/node-2/data")
-        #expect(settings.seeds.map(\.port) == [9000])
-        #expect(settings.sync == .interval(.milliseconds(20)) && settings.maxQueued == 7)
+        #expect(settings.configuration.name.rawValue == "node-2" && settings.configuration.cluster == "here")
+        #expect(
+            settings.configuration.http.port == 8001 && settings.configuration.peer.port == 9001
+                && settings.configuration.gossip.port == 9001)
+        #expect(settings.configuration.dataDirectory == directory.path + "/node-2/data")
+        #expect(settings.configuration.seeds.map(\.name.port) == [9000])
+        #expect(settings.configuration.sync == .interval(.milliseconds(20)) && settings.configuration.maxQueued == 7)
     }
 
     @Test func missingClusterErrorSuggestsApusUp() throws {

@@ -56,8 +56,10 @@ import Testing
         let sources = SettingSources(flags: [.name: "node-9", .data: directory.path + "/data"])
         var settings = try NodeSettings(sources, processors: 1)
         var warnings: [String] = []
-        #expect(try settings.resolveNameAndDirectory(warnings: &warnings) == nil)
-        #expect(settings.data == directory.path + "/data/node-9" && settings.work == settings.data + "/work")
+        #expect(try settings.configuration.resolveNameAndDirectory(warnings: &warnings) == nil)
+        #expect(
+            settings.configuration.dataDirectory == directory.path + "/data/node-9"
+                && settings.configuration.workDirectory == settings.configuration.dataDirectory + "/work")
     }
 
     @Test func autoAdvertiseFindsNumericIPv4Address() async throws {

@@ -68,44 +68,44 @@ struct NodeSettingsTests {
             ("-1", nil), ("M", nil), ("9999999999999G", nil),
         ] as [(String, Int?)])
     func archiveSizeMustBeZeroOrWithinBounds(text: String, bytes: Int?) {
-        #expect((try? settings(flags: [.archiveSize: text]))?.archiveBytes == bytes)
+        #expect((try? settings(flags: [.archiveSize: text]))?.configuration.archiveBytes == bytes)
     }
 
     @Test func grafanaLinkMustBeHTTPURL() throws {
-        #expect(try settings(flags: [.grafana: "https://g/{type}"]).grafana == "https://g/{type}")
+        #expect(try settings(flags: [.grafana: "https://g/{type}"]).configuration.grafana == "https://g/{type}")
         #expect(problems(flags: [.grafana: "javascript:1"]).count == 1)
     }
 
     @Test func everySettingHasDefault() throws {
         let settings = try settings()
-        #expect(settings.name.rawValue == "node-1")
-        #expect(settings.http == Address(host: "127.0.0.1", port: 8000))
-        #expect(settings.peer == Address(host: "127.0.0.1", port: 9000))
-        #expect(settings.gossip == settings.peer)
-        #expect(settings.advertise == "127.0.0.1")
-        #expect(settings.data == "apus-data/node-1")
-        #expect(settings.work == "apus-data/node-1/work")
-        #expect(settings.redis == nil)
-        #expect(settings.seeds.isEmpty)
-        #expect(settings.cluster == "default")
-        #expect(settings.slots == 8)
-        #expect(settings.maxQueued == 1_000_000)
+        #expect(settings.configuration.name.rawValue == "node-1")
+        #expect(settings.configuration.http == Address(host: "127.0.0.1", port: 8000))
+        #expect(settings.configuration.peer == Address(host: "127.0.0.1", port: 9000))
+        #expect(settings.configuration.gossip == settings.configuration.peer)
+        #expect(settings.configuration.advertise == "127.0.0.1")
+        #expect(settings.configuration.dataDirectory == "apus-data/node-1")
+        #expect(settings.configuration.workDirectory == "apus-data/node-1/work")
+        #expect(settings.redis.value == nil)
+        #expect(settings.configuration.seeds.isEmpty)
+        #expect(settings.configuration.cluster == "default")
+        #expect(settings.configuration.slots == 8)
+        #expect(settings.configuration.maxQueued == 1_000_000)
         #expect(settings.logLevel == .info)
     }
 
     @Test(arguments: [(0, 1), (1, 2), (2, 4), (512, 1024), (4096, 1024)])
     func slotsDefaultToTwiceProcessorCountWithinBounds(processors: Int, slots: Int) throws {
-        #expect(try settings(processors: processors).slots == slots)
+        #expect(try settings(processors: processors).configuration.slots == slots)
     }
 
     @Test func flagBeatsEnvironmentBeatsFileBeatsDefault() throws {
         let file = "slots = 3\nmax-queued = 30\ncluster = from-file"
         let environment = ["APUS_MAX_QUEUED": "20", "APUS_SLOTS": "2"]
         let settings = try settings(flags: [.slots: "1"], environment: environment, file: file)
-        #expect(settings.slots == 1)
-        #expect(settings.maxQueued == 20)
-        #expect(settings.cluster == "from-file")
-        #expect(settings.name.rawValue == "node-1")
+        #expect(settings.configuration.slots == 1)
+        #expect(settings.configuration.maxQueued == 20)
+        #expect(settings.configuration.cluster == "from-file")
+        #expect(settings.configuration.name.rawValue == "node-1")
     }
 
     @Test func originNamesSourceThatTookPrecedence() {
@@ -120,15 +120,18 @@ struct NodeSettingsTests {
 
     @Test func gossipAndAdvertiseDefaultToPeerAddress() throws {
         let settings = try settings(flags: [.peer: "10.0.0.7:9100"])
-        #expect(settings.gossip == Address(host: "10.0.0.7", port: 9100))
-        #expect(settings.advertise == "10.0.0.7")
+        #expect(settings.configuration.gossip == Address(host: "10.0.0.7", port: 9100))
+        #expect(settings.configuration.advertise == "10.0.0.7")
     }
 
     @Test func listsAndSurroundingWhitespaceAreParsed() throws {
         let file = "  # seeds of the rack\n seeds =  a.example:9000, 10.0.0.2:9001 \n\nmax_queued=7"
         let settings = try settings(file: file)
-        #expect(settings.seeds == [Address(host: "a.example", port: 9000), Address(host: "10.0.0.2", port: 9001)])
-        #expect(settings.maxQueued == 7)
+        #expect(
+            settings.configuration.seeds.map(\.name) == [
+                Address(host: "a.example", port: 9000), Address(host: "10.0.0.2", port: 9001),
+            ])
+        #expect(settings.configuration.maxQueued == 7)
     }
 
     @Test func publicURLAcceptsListOfHTTPURLs() throws {
@@ -147,7 +150,7 @@ struct NodeSettingsTests {
         ("interval:60s", .interval(.seconds(60))),
     ])
     func validSyncPolicyIsParsed(text: String, policy: SyncPolicy) throws {
-        #expect(try settings(flags: [.sync: text]).sync == policy)
+        #expect(try settings(flags: [.sync: text]).configuration.sync == policy)
         #expect(SyncPolicy(setting: policy.setting) == policy, "what is shown can be said")
     }
 
@@ -169,9 +172,9 @@ struct NodeSettingsTests {
 
     @Test func queueListIsLimitedToOneHundredValidNames() throws {
         func names(_ count: Int) -> String { (0..<count).map { "q\($0)" }.joined(separator: ",") }
-        #expect(try settings().queues == [])
-        #expect(try settings(flags: [.queues: "mail, reports"]).queues == ["mail", "reports"])
-        #expect(try settings(flags: [.queues: names(100)]).queues.count == 100)
+        #expect(try settings().configuration.queues == [])
+        #expect(try settings(flags: [.queues: "mail, reports"]).configuration.queues == ["mail", "reports"])
+        #expect(try settings(flags: [.queues: names(100)]).configuration.queues.count == 100)
         #expect(
             problems(flags: [.queues: names(101)]) == [
                 "--queues lists 101 queues; list at most 100, or omit it to run all queues"
@@ -181,9 +184,9 @@ struct NodeSettingsTests {
 
     @Test func durabilitySettingsHaveSafeDefaults() throws {
         let settings = try settings()
-        #expect(settings.sync == .always)
-        #expect(settings.replicas == 2)
-        #expect(settings.onPartition == .survive)
+        #expect(settings.configuration.sync == .always)
+        #expect(settings.configuration.copies == 2)
+        #expect(settings.configuration.onPartition == .survive)
     }
 
     @Test(arguments: [
@@ -235,7 +238,7 @@ struct NodeSettingsTests {
     func configFileAcceptsAnyLineEnding(lineEnding: String) throws {
         let lines = ["\u{FEFF}# of the whole cluster", "slots = 3", "", "name = node-7"]
         let settings = try settings(file: lines.joined(separator: lineEnding))
-        #expect(settings.slots == 3 && settings.name.rawValue == "node-7")
+        #expect(settings.configuration.slots == 3 && settings.configuration.name.rawValue == "node-7")
         #expect(
             problems(file: (lines + ["slot = 4"]).joined(separator: lineEnding)).first?.hasPrefix("apus.conf:5:")
                 == true)
@@ -268,7 +271,7 @@ struct NodeSettingsTests {
 
     @Test func redisURLIsPrintedWithoutPassword() throws {
         let settings = try settings(flags: [.redis: "redis://user:secret@cache.example:6400/3"])
-        #expect(settings.redis?.password == "secret")
+        #expect(settings.redis.value?.password == "secret")
         #expect(!settings.displayValues.contains { $0.value.contains("secret") })
     }
 
@@ -280,14 +283,15 @@ struct NodeSettingsTests {
         ])
         let printed = first.displayValues.filter { $0.value != "-" }
         let flags = Dictionary(uniqueKeysWithValues: printed.map { ($0.setting, $0.value) })
-        #expect(try settings(flags: flags, processors: 1) == first)
-        #expect(first.displayValues.map(\.setting) == NodeSetting.allCases)
+        #expect(
+            try settings(flags: flags, processors: 1).displayValues.map(\.value) == first.displayValues.map(\.value))
+        #expect(first.displayValues.map(\.setting) == NodeSetting.all)
     }
 
     @Test(arguments: [
         ("slts", "slots"), ("cluser", "cluster"), ("HTTP", "http"), ("on_partition", "on-partition"), ("zzzzzz", nil),
     ])
     func nearestSettingNameIsSuggested(name: String, expected: String?) {
-        #expect(nearestName(to: name, among: NodeSetting.allCases.map(\.key)) == expected)
+        #expect(nearestName(to: name, among: NodeSetting.all.map(\.key)) == expected)
     }
 }

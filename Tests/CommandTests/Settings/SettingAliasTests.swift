@@ -20,7 +20,7 @@ import Testing
     {
         let command = try NodeCommand.parse(arguments)
         return SettingSources(
-            flags: command.flags, aliases: command.aliasFlags, environment: environment,
+            options: command.options, environment: environment,
             file: file.map { ("apus.conf", $0) })
     }
 
@@ -60,13 +60,14 @@ import Testing
     func precedenceHoldsAcrossNames(first: String, second: String) throws {
         let environment = [variable(second): "4"]
         let file = "\(first) = 5"
-        #expect(try NodeSettings(sources(environment: environment, file: file), processors: 1).replicas == 4)
+        #expect(
+            try NodeSettings(sources(environment: environment, file: file), processors: 1).configuration.copies == 4)
         let all = try sources(["--" + first, "3"], environment: environment, file: file)
-        #expect(try NodeSettings(all, processors: 1).replicas == 3)
+        #expect(try NodeSettings(all, processors: 1).configuration.copies == 3)
     }
 
     @Test func everySettingHasAFlagUnderEachName() throws {
-        for setting in NodeSetting.allCases {
+        for setting in NodeSetting.all {
             for flag in [setting.flag, setting.releasedFlag] {
                 #expect(try sources([flag, "x"]).values[setting]?.origin == .flag(flag))
             }

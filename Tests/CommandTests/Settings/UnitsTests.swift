@@ -33,10 +33,14 @@ import Testing
 
     @Test func settingsTakeUnitsAndBareNumbersKeepTheirMeaning() {
         let week = Duration.seconds(604_800)
-        for text in ["7", "7d", "168h"] { #expect(settings([.fileRetention: text])?.fileRetention == week) }
-        #expect(settings([.fileRetention: "0"])?.fileRetention == Duration.zero)
+        for text in ["7", "7d", "168h"] {
+            #expect(settings([.fileRetention: text])?.configuration.fileRetention == week)
+        }
+        #expect(settings([.fileRetention: "0"])?.configuration.fileRetention == .some(nil))
         #expect(settings([.fileRetention: "59m"]) == nil && settings([.fileRetention: "36501"]) == nil)
-        for text in ["2G", "2147483648"] { #expect(settings([.maxQueuedBytes: text])?.maxQueuedBytes == 2_147_483_648) }
+        for text in ["2G", "2147483648"] {
+            #expect(settings([.maxQueuedBytes: text])?.configuration.maxQueuedBytes == 2_147_483_648)
+        }
         #expect(settings([.maxQueuedBytes: "63K"]) == nil)
     }
 

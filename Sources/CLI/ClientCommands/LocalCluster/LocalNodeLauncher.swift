@@ -52,7 +52,8 @@ struct LocalNodeLauncher {
         if let redis = state.redis, let password = try home.redisPassword(of: state) {
             // An inherited value under the other name would conflict with this one.
             environment[LocalNodeSetting.redis.environmentName] = nil
-            environment[LocalNodeSetting.redis.releasedEnvironmentName] = "redis://:\(password)@127.0.0.1:\(redis.port)/0"
+            environment[LocalNodeSetting.redis.releasedEnvironmentName] =
+                "redis://:\(password)@127.0.0.1:\(redis.port)/0"
         }
         node.process = try launchDetached(
             executable, arguments(of: node, in: state), environment: environment, log: home.logFile(of: node))

@@ -99,7 +99,8 @@ struct NodeRunner {
         limits.connections = min(limits.connections, max(16, files.maxClientConnections / addresses))
         let authenticator = TokenAuthenticator(
             node.service,
-            addresses: [configuration.http, configuration.readOnlyHTTP, configuration.peer, configuration.gossip].compactMap(\.self),
+            addresses: [configuration.http, configuration.readOnlyHTTP, configuration.peer, configuration.gossip]
+                .compactMap(\.self),
             isAlwaysRequired: configuration.alwaysRequiresTokens)
         authenticator.setRootTokens(settings.clusterKey?.keys.rootTokens ?? [])
         let clients = certificateReloader?.secureNetwork(for: node) ?? node.clientNetwork
@@ -134,7 +135,8 @@ struct NodeRunner {
         _ settings: NodeSettings, _ outbound: OutboundHTTP, subprocess: SubprocessCommand?
     ) -> [any TaskHandler] {
         BuiltinHandlers.all(
-            http: outbound, secrets: settings.webhookSecrets.value, mail: settings.mailServer.value, programs: settings.programs,
+            http: outbound, secrets: settings.webhookSecrets.value, mail: settings.mailServer.value,
+            programs: settings.programs,
             secretDirectory: settings.secrets, subprocess: subprocess)
     }
 
@@ -150,7 +152,9 @@ struct NodeRunner {
         let configuration = settings.configuration
         guard configuration.advertise == AdvertiseAddress.automatic else { return configuration.advertise }
         guard configuration.peer.isWildcard else { return configuration.peer.host }
-        let sharedEndpoints = (settings.redis.value.map { [Address(host: $0.host, port: $0.port)] } ?? []) + configuration.seeds.map(\.name)
+        let sharedEndpoints =
+            (settings.redis.value.map { [Address(host: $0.host, port: $0.port)] } ?? [])
+            + configuration.seeds.map(\.name)
         let found = try await AdvertiseAddress.detect(sharedEndpoints, ipv4Only: configuration.peer.host == "0.0.0.0")
         logger.info("detected the address to advertise", metadata: ["host": "\(found)"])
         return found

@@ -70,6 +70,8 @@ extension NodeSettings: NodeSettingsValidator {
         let sources = SettingSources(options: options)
         let settings = try NodeSettings(sources, processors: 1)
         return Dictionary(
-            uniqueKeysWithValues: sources.values.map { ($0.key.releasedKey, $0.key.plainNumber(settings) ?? $0.value.text) })
+            uniqueKeysWithValues: sources.values.map {
+                ($0.key.releasedKey, $0.key.plainNumber(settings) ?? $0.value.text)
+            })
     }
 }

@@ -29,7 +29,9 @@ struct SettingSources: Sendable {
         let entries = file.map { readConfigFile($0.text, path: $0.path) } ?? []
         readEnvironment(environment)
         for setting in NodeSetting.all {
-            if let alias = setting.alias, let text = options[alias] { set(setting, to: text, from: .flag(setting.releasedFlag)) }
+            if let alias = setting.alias, let text = options[alias] {
+                set(setting, to: text, from: .flag(setting.releasedFlag))
+            }
             if let text = options[setting.key] { set(setting, to: text, from: .flag(setting.flag)) }
         }
         for setting in NodeSetting.all where setting.isPath {
