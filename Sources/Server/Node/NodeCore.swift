@@ -287,7 +287,8 @@ extension NodeCore {
                     "tasks": queue.owner.ownedLedgers.reduce(0) {
                         $0 + (queue.owner.servedLedger($1)?.copy.state.tasks.count ?? 0)
                     },
-                    "keys": queue.owner.keySummary.count, "outcomes": queue.owner.outcomeSummary.count,
+                    "keys": queue.owner.inspector.keySummary.count,
+                    "outcomes": queue.owner.inspector.outcomeSummary.count,
                     "open tasks": queue.owner.unfinishedCount,
                 ], uniquingKeysWith: { first, _ in first })
         }

@@ -26,9 +26,9 @@ struct DetachedResultTests {
     @Test func ledgerStoresTheHoldersButNotTheResult() throws {
         let (harness, id) = try Self.makeHarnessWithCompletedTask()
         #expect(harness.status(id.task) == .completed)
-        #expect(harness.owner.detachedResults.map(\.id) == [id])
-        #expect(harness.owner.detachedResults.first?.result == Self.makeDetachedResult())
-        #expect(harness.owner.outcomeSummary.cost < 2000, "ten megabytes are somewhere else")
+        #expect(harness.owner.inspector.detachedResults.map(\.id) == [id])
+        #expect(harness.owner.inspector.detachedResults.first?.result == Self.makeDetachedResult())
+        #expect(harness.owner.inspector.outcomeSummary.cost < 2000, "ten megabytes are somewhere else")
         let outcome = try #require(harness.task(id.task)?.outcome)
         #expect(outcome.result == nil)
         #expect(outcome.resultBytes == 10 << 20, "children know that they can ask for it")
@@ -38,18 +38,18 @@ struct DetachedResultTests {
     @Test func updatedHoldersSurviveFailover() throws {
         let (harness, id) = try Self.makeHarnessWithCompletedTask()
         harness.owner.updateResultHolders(id, to: [Self.secondHolder, Self.thirdHolder])
-        #expect(harness.owner.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder])
+        #expect(harness.owner.inspector.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder])
         // Updates for another attempt, with no holders, or for an unknown task are ignored.
         harness.owner.updateResultHolders(ResultID(task: id.task, token: Sample.token(9)), to: [Self.firstHolder])
         harness.owner.updateResultHolders(id, to: [])
         harness.owner.updateResultHolders(ResultID(task: Sample.task(99), token: id.token), to: [Self.firstHolder])
-        #expect(harness.owner.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder])
+        #expect(harness.owner.inspector.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder])
 
         let deposed = harness.stepDown()
         let copy = try #require(deposed)
         harness.install(view: 2, term: 2, copy: copy)
         #expect(
-            harness.owner.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder],
+            harness.owner.inspector.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder],
             "the next primary knows")
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
@@ -110,7 +110,7 @@ struct DetachedResultTests {
         #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .needed)
         harness.commitPendingEntries()
         #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .obsolete)
-        #expect(harness.owner.unsettledResults.isEmpty)
+        #expect(harness.owner.resultFiles.unsettled.isEmpty)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 
@@ -119,7 +119,7 @@ struct DetachedResultTests {
         let late = AttemptID(ledger: Sample.ledger, id: id.task, token: Sample.token(7))
         harness.reportOutcome(
             late, .completed(.detached(Self.makeDetachedResult([Self.thirdHolder]))), from: Sample.thief)
-        #expect(harness.owner.detachedResults.first?.result == Self.makeDetachedResult())
+        #expect(harness.owner.inspector.detachedResults.first?.result == Self.makeDetachedResult())
         let record = try #require(harness.task(id.task))
         #expect(record.resultNeed(of: late.token, by: Self.thirdHolder, isSettled: true) == .obsolete)
     }

@@ -22,14 +22,10 @@ public struct BackupOutcomes: Hashable, Sendable {
 /// A busy ledger evicts completed tasks within minutes, so backup outcomes are stored as a reserved key under the
 /// schedule's ordering key, like the markers of `Firing`. The key is replicated, moves with the schedule's shard, and
 /// is not exported.
-extension TaskOwner {
-    /// Returns the recorded outcomes of a backup schedule, or nil if there are none.
-    ///
-    /// - Parameter created: When the schedule was created. Older outcomes belong to a deleted schedule of the same
-    ///   name.
-    public func backupOutcomes(of schedule: String, created: Timestamp, in ledger: LedgerID) -> BackupOutcomes? {
-        guard let index = index(of: ledger),
-            let binding = ledgers[index].primary.state.keys[Self.outcomesKey(of: schedule)],
+extension OwnedLedger {
+    /// Returns the outcomes that were recorded since the schedule was created, or nil if there are none.
+    func backupOutcomes(of schedule: String, created: Timestamp) -> BackupOutcomes? {
+        guard let binding = primary.state.keys[Self.outcomesKey(of: schedule)],
             binding.task.createdAt >= created
         else { return nil }
         let success = Int64(bitPattern: binding.body.high)
@@ -38,25 +34,22 @@ extension TaskOwner {
             lastTask: binding.task)
     }
 
-    /// Records the outcome of a schedule's backup task.
-    ///
-    /// - Returns: Whether the outcome was new and was recorded.
-    public mutating func recordBackupOutcome(
-        _ task: TaskRecord, of schedule: String, created: Timestamp, in ledger: LedgerID, at now: Instant
+    /// Records the outcome of a schedule's backup task, and returns whether the outcome was new.
+    mutating func recordBackupOutcome(
+        _ task: TaskRecord, of schedule: String, created: Timestamp, at now: Instant
     ) -> Bool {
         let name = Self.outcomesKey(of: schedule)
-        guard let index = index(of: ledger), ledgers[index].shards.contains(name.shard),
-            ledgers[index].handover?.isFrozen(name.shard) != true, let end = task.finishedAt,
+        guard shards.acceptsKeys(of: name.shard), let end = task.finishedAt,
             task.id.createdAt >= created,
             let outcomes = BackupOutcomes.addingOutcome(
                 task.id, isSuccess: task.status == .completed, at: end,
-                after: backupOutcomes(of: schedule, created: created, in: ledger))
+                after: backupOutcomes(of: schedule, created: created))
         else { return false }
         // A binding replaces another one only if it expires later.
-        let previous = ledgers[index].primary.state.keys[name]?.expiresAt ?? now
+        let previous = primary.state.keys[name]?.expiresAt ?? now
         let until = max(now + Limits.backupOutcomeRetention, previous + .milliseconds(10))
         let body = BodyDigest(high: UInt64(bitPattern: outcomes.lastSuccess?.milliseconds ?? 0), low: outcomes.failures)
-        record(.keysBound([KeyBinding(name: name, body: body, task: outcomes.lastTask, expiresAt: until)]), in: index)
+        bindKeys([KeyBinding(name: name, body: body, task: outcomes.lastTask, expiresAt: until)])
         return true
     }
 

@@ -55,7 +55,7 @@ extension TaskOwner {
     public mutating func export(
         _ request: ExportRequest, request number: UInt64, at now: Instant, timestamp: Timestamp
     ) -> ExportPart? {
-        guard let index = index(of: request.ledger), ledgers[index].recoveryScan == nil else { return nil }
+        guard let index = index(of: request.ledger), !ledgers[index].recovery.isScanning else { return nil }
         // Use the clock too, because the newest task may have been evicted while its key is still bound.
         let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
         var builder = ExportPartBuilder(
@@ -63,7 +63,7 @@ extension TaskOwner {
             part: ExportPart(newest: max(clock, ledgers[index].primary.state.tasks.newest ?? clock)),
             position: request.after)
         if builder.addKeys(of: ledgers[index], at: now) { builder.addTasks(of: ledgers[index]) }
-        deferUntilVisible(.accepted(request: number), in: index)
+        ledgers[index].deferUntilVisible(.accepted(request: number))
         return builder.part
     }
 }
@@ -76,7 +76,7 @@ private struct ExportPartBuilder {
     /// The position of the last entry that was examined.
     var position: BackupPosition
 
-    mutating func addKeys(of ledger: TaskOwner.OwnedLedger, at now: Instant) -> Bool {
+    mutating func addKeys(of ledger: OwnedLedger, at now: Instant) -> Bool {
         guard case .key(let first, let name) = request.after else { return true }
         for shard in ledger.shards.sorted() where shard >= first {
             guard !request.upTo.precedes(.key(shard, nil)) else { return false }
@@ -100,7 +100,7 @@ private struct ExportPartBuilder {
         OrphanedCopy.isMarker(name) || name.orderingKey?.hasPrefix(TaskSpec.scheduleOrderingKey(for: "")) == true
     }
 
-    mutating func addTasks(of ledger: TaskOwner.OwnedLedger) {
+    mutating func addTasks(of ledger: OwnedLedger) {
         if case .task(let id, let step) = request.after, request.after.incompleteWorkflow != nil,
             let root = ledger.primary.state[id], root.spec.isWorkflow
         {
@@ -121,7 +121,7 @@ private struct ExportPartBuilder {
 
     /// Adds a workflow's steps and its trailer. Includes steps that are newer than the export, because a step that is
     /// exported as completed may have added them.
-    private mutating func addSteps(of root: TaskRecord, after step: TaskID?, _ ledger: TaskOwner.OwnedLedger) -> Bool {
+    private mutating func addSteps(of root: TaskRecord, after step: TaskID?, _ ledger: OwnedLedger) -> Bool {
         var members = SortedChunks<TaskID>()
         for id in ledger.workflows[root.id]?.members.sorted() ?? [] { members.insert(id) }
         let groups: [SortedChunks<TaskID>] = ledger.workflows[root.id]?.groups.map(\.members) ?? []

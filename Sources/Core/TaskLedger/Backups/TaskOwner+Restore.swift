@@ -78,12 +78,12 @@ extension TaskOwner {
     public mutating func restore(
         _ entries: [BackupEntry], into ledger: LedgerID, request: UInt64, at now: Instant, timestamp: Timestamp
     ) -> RestoreDecision {
-        guard let index = index(of: ledger), !ledgers[index].mayBeDeleted, ledgers[index].recoveryScan == nil,
-            entries.compactMap(\.shard).allSatisfy({ isActiveHome(of: $0, in: index) })
+        guard let index = index(of: ledger), !ledgers[index].mayBeDeleted, !ledgers[index].recovery.isScanning,
+            entries.compactMap(\.shard).allSatisfy({ ledgers[index].shards.acceptsKeys(of: $0) })
         else { return .retryLater }
         var (unfinished, keys): ([TaskSpec], [KeyBinding]) = ([], [])
         for entry in entries {
-            if case .key(let binding) = entry, isNewBinding(binding, in: index, at: now) { keys.append(binding) }
+            if case .key(let binding) = entry, ledgers[index].isNewBinding(binding, at: now) { keys.append(binding) }
             guard let record = entry.record, !record.status.isFinal, !ledgers[index].primary.state.contains(record.id)
             else { continue }
             unfinished.append(record.spec)
@@ -93,21 +93,13 @@ extension TaskOwner {
         }
         var counts = RestoreDecision.Counts()
         counts.keys = keys.count
-        if !keys.isEmpty { record(.keysBound(keys), in: index) }
+        if !keys.isEmpty { ledgers[index].bindKeys(keys) }
         if entries.contains(where: { $0.record?.pendingParents.isEmpty == false }) {
-            markParentsPendingRestore(in: index, at: now)
+            ledgers[index].markParentsPendingRestore(at: now)
         }
         for entry in entries { restore(entry, in: index, &counts, at: now, timestamp) }
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return .done(counts)
-    }
-
-    private func isActiveHome(of shard: KeyShard, in index: Int) -> Bool {
-        ledgers[index].shards.contains(shard) && ledgers[index].handover?.isFrozen(shard) != true
-    }
-
-    private func isNewBinding(_ binding: KeyBinding, in index: Int, at now: Instant) -> Bool {
-        binding.expiresAt > now && ledgers[index].primary.state.keys[binding.name].map { $0.expiresAt <= now } ?? true
     }
 
     private mutating func restore(
@@ -117,22 +109,22 @@ extension TaskOwner {
         switch entry {
         case .key: break
         case .task(var task), .step(var task):
-            if case .step = entry, !awaitsSteps(entry.position.id, in: index) { return }
-            guard isUnknownTask(task.id, in: index) else { return }
-            let failure = task.status.isFinal ? nil : restoreFailure(for: task, in: index, at: now, timestamp)
+            if case .step = entry, !ledgers[index].awaitsSteps(entry.position.id) { return }
+            guard ledgers[index].isUnknownTask(task.id) else { return }
+            let failure = task.status.isFinal ? nil : ledgers[index].restoreFailure(for: task, at: now, timestamp)
             task.prepareForRestore(failingWith: failure, at: timestamp)
             recordRestored(task, in: index)
             counts.tasks += 1
             if failure != nil { counts.failed += 1 }
         case .workflowHeader(let exported):
-            guard isUnknownTask(exported.id, in: index) else { return }
+            guard ledgers[index].isUnknownTask(exported.id) else { return }
             var root = exported.withoutOutcome
             root.isBeingRestored = true
             root.isCancelRequested = false
             recordRestored(root, in: index)
             counts.workflows += 1
         case .workflowTrailer(let id, let exported):
-            guard awaitsSteps(id, in: index), let header = ledgers[index].primary.state[id] else { return }
+            guard ledgers[index].awaitsSteps(id), let header = ledgers[index].primary.state[id] else { return }
             var root = exported ?? header
             if exported == nil {
                 root.isBeingRestored = false
@@ -143,7 +135,7 @@ extension TaskOwner {
                     isRetryable: false)
                 root.apply(.workflowEnded(id, .cancelled, failure, at: timestamp))
             } else if !root.status.isFinal {
-                let isReplaced = conflictingTask(of: root, in: index, at: now, timestamp) != nil
+                let isReplaced = ledgers[index].conflictingTask(of: root, at: now, timestamp) != nil
                 root.isCancelRequested = root.isCancelRequested || header.isCancelRequested || isReplaced
             }
             recordRestored(root, in: index)
@@ -152,55 +144,8 @@ extension TaskOwner {
         }
     }
 
-    private func isUnknownTask(_ id: TaskID, in index: Int) -> Bool {
-        !ledgers[index].primary.state.contains(id) && !ledgers[index].primary.state.hasEvicted(id)
-    }
-
-    private func awaitsSteps(_ root: TaskID?, in index: Int) -> Bool {
-        root.flatMap { ledgers[index].primary.state.tasks.withRecord($0) { $0.awaitsSteps } } ?? false
-    }
-
     private mutating func recordRestored(_ task: TaskRecord, in index: Int) {
         record(.restored(task), in: index, then: task.status.isFinal ? .ended(task.id) : nil)
-    }
-
-    /// Returns the failure for an unfinished restored task that must not run, or nil if the task may run.
-    private func restoreFailure(for task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp)
-        -> TaskFailure?
-    {
-        if let other = conflictingTask(of: task, in: index, at: now, timestamp) {
-            return TaskFailure(
-                type: "replaced",
-                message: "the task was restored from a backup, but its idempotency key now belongs to task \(other)",
-                isRetryable: false)
-        }
-        // A task whose start time is still ahead cannot have started since the backup.
-        guard task.spec.delivery == .atMostOnce, task.due.map({ $0 <= now }) ?? true else { return nil }
-        return TaskFailure(
-            type: "interrupted",
-            message: "this at-most-once task was restored from a backup and may already have run", isRetryable: false)
-    }
-
-    /// Returns another task that was bound to this task's idempotency key within this task's idempotency window.
-    /// Outside the window, a key may be reused.
-    private func conflictingTask(of task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) -> TaskID?
-    {
-        guard let name = task.spec.keyName, let window = task.spec.idempotency?.window,
-            let bound = ledgers[index].primary.state.keys[name], bound.task != task.id
-        else { return nil }
-        let end = task.id.createdAt + .milliseconds(Int64(clamping: task.spec.delay + window))
-        return bound.task.createdAt < end && task.id.createdAt < timestamp + (bound.expiresAt - now) ? bound.task : nil
-    }
-
-    // MARK: Parents that are not restored yet
-
-    /// Records that more parents may be restored. The marker is stored like an idempotency key, so that the next
-    /// primary has it too.
-    private mutating func markParentsPendingRestore(in index: Int, at now: Instant) {
-        let mark = KeyBinding(
-            name: OrphanedCopy.restoreMarker(of: ledgers[index].primary.id), body: BodyDigest(high: 0, low: 0),
-            task: TaskID(high: 0, low: 0), expiresAt: now + Limits.restoreGracePeriod)
-        record(.keysBound([mark]), in: index)
     }
 
     /// Returns whether an unknown parent task may still arrive in a later part of a backup.

@@ -19,12 +19,14 @@ extension TaskOwner {
                 }
                 cost += record.cost
                 if !record.status.isFinal { open += 1 }
-                if owned.recoveryScan?.awaitsRecoveryScan(record) == true {
-                    if leases.revoked[record.id] != nil { return "\(record.id) rests before it was reached" }
+                if owned.recovery.awaitsScan(record) {
+                    if leases.revoked[record.id] != nil {
+                        return "\(record.id) is fenced before the recovery scan reached it"
+                    }
                 } else if record.status == .pending {
                     if leases.revoked[record.id] == nil { queued[record.spec.queue, default: 0] += 1 }
                 } else if leases.revoked[record.id] != nil, record.status == .processing {
-                    return "\(record.id) runs while it rests"
+                    return "\(record.id) runs while it is fenced"
                 }
                 if record.status == .processing { leased.append(record.id) }
                 if (record.lease != nil) != (record.status == .processing) {
@@ -37,81 +39,61 @@ extension TaskOwner {
             if queued != owned.readyCountByQueue {
                 return "the ready queue has \(owned.readyCountByQueue) of \(owned.primary.id), counted \(queued)"
             }
-            if let violation = retentionViolation(in: owned) ?? timerViolation(in: owned) { return violation }
+            if let violation = owned.retention.firstViolation(in: owned) ?? timerViolation(in: owned) {
+                return violation
+            }
             if owned.fencedUntil == nil { unfenced.merge(queued, uniquingKeysWith: +) }
             if depth != state.statusCountsByQueue {
-                return "depth of \(owned.primary.id) is \(state.statusCountsByQueue), counted \(depth)"
+                return "statusCountsByQueue of \(owned.primary.id) is \(state.statusCountsByQueue), counted \(depth)"
             }
             if open != state.unfinishedCount {
-                return "openCount of \(owned.primary.id) is \(state.unfinishedCount), counted \(open)"
+                return "unfinishedCount of \(owned.primary.id) is \(state.unfinishedCount), counted \(open)"
             }
             if cost != state.cost { return "cost of \(owned.primary.id) is \(state.cost), counted \(cost)" }
             if leased.sorted() != state.leased { return "leased of \(owned.primary.id) is \(state.leased)" }
         }
-        if unfenced != readyCountByQueue { return "readyOf is \(readyCountByQueue), counted \(unfenced)" }
-        let pending = unfenced.reduce(0) { $0 + (ready.isBlocked($1.key) ? 0 : $1.value) }
+        if unfenced != scheduler.readyCountByQueue {
+            return "readyCountByQueue is \(scheduler.readyCountByQueue), counted \(unfenced)"
+        }
+        let pending = unfenced.reduce(0) { $0 + (scheduler.ready.isBlocked($1.key) ? 0 : $1.value) }
         if pending != readyCount { return "readyCount is \(readyCount), counted \(pending)" }
         if let violation = readyQueueViolation() ?? typeGateViolation() { return violation }
         for attempt in leases.unverified.values where lease(of: attempt) == nil {
-            return "a doubt about \(attempt.id) has no lease"
+            return "the unverified attempt of \(attempt.id) has no lease"
         }
         return slots.reserved < 0 ? "\(slots.reserved) slots are reserved" : nil
-    }
-
-    /// Checks that every finished task is in a retention list, and that steps are retained only for a workflow that
-    /// needs them.
-    private func retentionViolation(in owned: OwnedLedger) -> String? {
-        let deadLetters = owned.unwrittenDeadLetters.union(owned.evictableDeadLetters.map(\.id))
-        let known = Set(owned.deadLetters.map(\.id))
-        guard deadLetters.isSubset(of: known) else { return "\(deadLetters.subtracting(known)) are no dead letters" }
-        var kept = Set(owned.unwritten).union(owned.evictable).union(deadLetters)
-        kept.formUnion(owned.releasedSteps.joined())
-        kept.formUnion(owned.primary.state.sortedIDs.filter(owned.retryableWorkflows.contains))
-        for (root, steps) in owned.retainedSteps {
-            // Even without a registry, a workflow releases its steps only once its outcome is committed.
-            guard let index = index(of: owned.primary.id),
-                isRetainedForRetry(root, in: index) || owned.unwritten.position(of: root) != nil
-                    || steps.allSatisfy({ owned.primary.state[$0].map { isRetainedByWorkflow($0, in: index) } == true })
-            else {
-                return "steps of \(root) stay apart, and it does not need them"
-            }
-            kept.formUnion(steps)
-        }
-        let lost = owned.primary.state.tasks.first { record in
-            record.status.isFinal && owned.recoveryScan?.awaitsRecoveryScan(record) != true && !kept.contains(record.id)
-                && !record.isStoredValue
-        }
-        return lost.map { "\($0.id) is \($0.status), and stays for ever" }
     }
 
     /// Checks that each timer is unique and still has a reason.
     private func timerViolation(in owned: OwnedLedger) -> String? {
         let timers = Set(owned.timers.map { "\($0.id) \($0.at)" })
-        if timers.count != owned.timers.count { return "an alarm is set twice" }
+        if timers.count != owned.timers.count { return "a timer is set twice" }
         // Include the fencing delays of tasks that were evicted in the meantime.
         var reasons = Set(leases.revoked.map { "\($0.key) \($0.value)" })
-        for record in owned.primary.state.tasks where owned.recoveryScan?.awaitsRecoveryScan(record) != true {
+        for record in owned.primary.state.tasks where !owned.recovery.awaitsScan(record) {
             var times = [leases.workers[record.id]?.timer]
             if !record.status.isFinal { times += [record.expires, record.status == .scheduled ? record.due : nil] }
             times += [record.waitDeadline, record.needsExpiryTime ? record.enqueuedAt : nil]
             for time in times.compactMap(\.self) { reasons.insert("\(record.id) \(time)") }
         }
-        return timers.subtracting(reasons).min().map { "nothing is to be seen of \($0)" }
+        return timers.subtracting(reasons).min().map { "the timer \($0) has no deadline" }
     }
 
     /// Checks that the ready queue holds exactly the ready tasks, and no stale item.
     private func readyQueueViolation() -> String? {
         let queued = ledgers.reduce(0) { $0 + $1.readyCountByQueue.values.reduce(0, +) }
-        if queued != ready.count { return "the ready queue says that it has \(ready.count) tasks, counted \(queued)" }
-        var remaining = ready
-        for type in gates.byType.keys { remaining.setTypeBlocked(false, type) }
+        if queued != scheduler.ready.count {
+            return "the ready queue has \(scheduler.ready.count) tasks, counted \(queued)"
+        }
+        var remaining = scheduler.ready
+        for type in scheduler.gates.byType.keys { remaining.setTypeBlocked(false, type) }
         var count = 0
         while let item = remaining.popLocalType(in: []) {
-            guard readyTask(for: item) != nil else { return "\(item.id) has lapsed, and has a turn" }
+            guard readyTask(for: item) != nil else { return "\(item.id) is queued, but is not ready" }
             count += 1
         }
         while let item = remaining.popNonLocalType(in: [], where: { _ in true }) {
-            guard readyTask(for: item) != nil else { return "\(item.id) has lapsed, and has a turn elsewhere" }
+            guard readyTask(for: item) != nil else { return "\(item.id) is queued for other nodes, but is not ready" }
             count += 1
         }
         return count == readyCount ? nil : "the ready queue has \(count) tasks, counted \(readyCount)"
@@ -119,7 +101,7 @@ extension TaskOwner {
 
     /// Checks that each type gate lists exactly the running tasks of its type.
     private func typeGateViolation() -> String? {
-        for (type, gate) in gates.byType {
+        for (type, gate) in scheduler.gates.byType {
             var running: [TaskID: LedgerID] = [:]
             for owned in ledgers {
                 for record in owned.primary.state.tasks where record.status == .processing && record.spec.type == type {

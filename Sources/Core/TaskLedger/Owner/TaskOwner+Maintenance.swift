@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// Periodic maintenance, and the handling of replication replies.
+/// Periodic maintenance of replicas, key shards and retention.
 extension TaskOwner {
     /// Replaces failing replicas, adds missing replicas, advances shard handovers, evicts old data and reports drained
     /// ledgers.
@@ -21,21 +21,16 @@ extension TaskOwner {
         for index in ledgers.indices {
             ledgers[index].primary.checkFollowers(
                 at: now, isLinked: isLinked, roundTripAllowance: roundTripAllowance, into: &replication)
-            advanceHandover(in: index, at: now, into: &effects)
+            ledgers[index].advanceHandover(into: &effects)
             adoptPostponedTails(in: index, at: now, into: &effects)
             ledgers[index].primary.pruneKeys(at: now, upTo: settings.tasksPerStep)
             evictExcessOutcomes(in: index)
-            resetUnwrittenCursor(in: index)
-            chooseReplicas(
-                in: index, candidates: candidates, suspects: suspects, successor: successors[ledgers[index].primary.id],
+            ledgers[index].retention.resetUnwrittenCursor()
+            ledgers[index].chooseReplicas(
+                besides: me.name, candidates: candidates, suspects: suspects,
+                successor: successors[ledgers[index].primary.id],
                 copies: copies, at: now, isLinked: isLinked, into: &replication)
-            if !ledgers[index].isHome {
-                if ledgers[index].primary.state.tasks.isEmpty, ledgers[index].shards.isEmpty {
-                    let primary = ledgers[index].primary
-                    ledgers[index].drainedInView = primary.viewNumber
-                    effects.append(.drained(primary.id, primary.term, view: primary.viewNumber))
-                }
-            }
+            ledgers[index].reportIfDrained(into: &effects)
         }
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
     }
@@ -43,39 +38,29 @@ extension TaskOwner {
     /// Returns whether the owner needs no maintenance: it has no unfinished task, no unverified lease, no replication
     /// in progress and no ledger to drain.
     public func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
-        leases.unverified.isEmpty && recordsOfLostLedgers.isEmpty && !isRecovering && !limits.hasPendingReports
+        leases.unverified.isEmpty && recordsOfLostLedgers.isEmpty && !isRecovering
+            && !scheduler.limits.hasPendingReports
             && pendingCallbacks.isEmpty
-            && ledgers.allSatisfy { owned in
-                (owned.isHome || owned.retainsOutcomes) && owned.moves.isEmpty && owned.unwrittenCount == 0
-                    && owned.postponedTails.isEmpty && owned.releasedSteps.isEmpty
-                    && owned.primary.state.unfinishedCount == 0
-                    && owned.primary.isIdle(isLinked: isLinked)
-            }
+            && ledgers.allSatisfy { $0.isIdle(isLinked: isLinked) }
     }
 
-    // MARK: Replication
+    // MARK: Shard handover
 
-    public mutating func handle(
-        _ reply: ReplicaReply, of ledger: LedgerID, from name: NodeName, epoch: UInt32, at now: Instant,
-        into effects: inout [OwnerEffect]
-    ) {
-        guard let index = index(of: ledger) else { return }
-        var replication: [ReplicationEffect] = []
-        let action = ledgers[index].primary.handle(reply, from: name, epoch: epoch, at: now, into: &replication)
-        effects.append(contentsOf: replication.map(OwnerEffect.replicate))
-        switch action {
-        case .none: break
-        case .adopt(let tail): adopt(tail, into: ledger, at: now, effects: &effects)
-        case .sealed: stepDown(ledger, into: &effects)
-        }
+    /// Handles the result of a shipment. If `isBound` is false, the result is unknown and the keys are sent again.
+    public mutating func handleShipmentResult(_ shipment: KeyShipment, isBound: Bool, into effects: inout [OwnerEffect])
+    {
+        guard let index = index(of: shipment.from) else { return }
+        ledgers[index].handleShipmentResult(isBound: isBound, view: shipment.view, into: &effects)
     }
 
-    public mutating func handleRequestFailure(of ledger: LedgerID, to name: NodeName, epoch: UInt32, at now: Instant) {
-        guard let index = index(of: ledger) else { return }
-        ledgers[index].primary.handleRequestFailure(to: name, epoch: epoch, at: now)
-    }
-
-    public mutating func handleLinkDown(_ name: NodeName, at now: Instant) {
-        for index in ledgers.indices { ledgers[index].primary.handleLinkDown(name, at: now) }
+    /// Binds the keys of shards that are moving to one of this node's ledgers.
+    ///
+    /// - Parameter request: The effect `accepted(request)` follows once the keys are committed.
+    /// - Returns: False if this node is not the ledger's primary, or if the ledger is congested.
+    public mutating func receive(_ shipment: KeyShipment, request: UInt64) -> Bool {
+        guard let index = index(of: shipment.to), !ledgers[index].primary.isCongested else { return false }
+        ledgers[index].bindKeys(shipment.bindings)
+        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        return true
     }
 }

@@ -2,12 +2,13 @@ public import ApusPrimitives
 
 /// Read-only queries about the tasks and ledgers that this node owns.
 extension TaskOwner {
-    public func task(_ id: TaskID) -> TaskRecord? { find(id) { $0 }?.value }
-
-    /// Returns the specs of the tasks that `holder` has started and not finished.
-    public func startedTasks(by holder: NodeID) -> [TaskSpec] {
-        ledgers.flatMap { $0.primary.state.startedTasks(by: holder) }
+    /// Searches and statistics over all ledgers. Use the value immediately, and do not store it.
+    public var inspector: LedgerInspector {
+        LedgerInspector(
+            ledgers: ledgers, settings: settings, counters: meters.counters, uncommittedOutcomes: uncommittedOutcomes)
     }
+
+    public func task(_ id: TaskID) -> TaskRecord? { ledgers.find(id) { $0 }?.value }
 
     /// Returns whether one of this node's ledgers has recently evicted the task.
     public func hasEvicted(_ id: TaskID) -> Bool { ledgers.contains { $0.primary.state.recentlyEvicted[id] != nil } }
@@ -17,7 +18,7 @@ extension TaskOwner {
 
     /// Returns whether the record may be shown to clients. An outcome is visible only once it is committed (rule R5).
     public func isVisible(_ record: TaskRecord) -> Bool {
-        !record.status.isFinal || !uncommittedOutcomes.contains(record.id) && !awaitsRecoveryScan(record)
+        !record.status.isFinal || !uncommittedOutcomes.contains(record.id) && !ledgers.awaitsRecoveryScan(record)
     }
 
     /// Returns the term in which this node is a ledger's primary, or nil if it is not the primary.
@@ -45,7 +46,7 @@ extension TaskOwner {
         index(of: ledger).map { index in
             let primary = ledgers[index].primary
             var served = ServedLedger(copy: primary.copy, term: primary.term, committed: primary.committed)
-            served.evictableCount = ledgers[index].evictable.count
+            served.evictableCount = ledgers[index].retention.evictableCount
             return served
         }
     }
@@ -58,22 +59,20 @@ extension TaskOwner {
     }
 
     /// The number of outcomes that are not written to the registry yet.
-    public var unwrittenCount: Int { ledgers.reduce(0) { $0 + $1.unwrittenCount } }
-
-    /// Returns the number of tasks in each queue, indexed by the raw value of their status and sorted by queue.
-    public func statusCountsByQueue() -> [(queue: String, counts: [Int])] {
-        var total: [String: [Int]] = [:]
-        for owned in ledgers {
-            for (queue, counts) in owned.primary.state.statusCountsByQueue {
-                total[queue] = total[queue].map { zip($0, counts).map(+) } ?? counts
-            }
-        }
-        return total.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
-    }
+    public var unwrittenCount: Int { ledgers.reduce(0) { $0 + $1.retention.unwrittenCount } }
 
     /// Returns a ledger's backup replicas, or an empty array if this node is not its primary.
     public func backups(of ledger: LedgerID) -> [StoreHolder] {
         index(of: ledger).map { ledgers[$0].primary.backups } ?? []
+    }
+
+    /// Returns any step of a workflow, or nil if none remains.
+    public func anyStep(of workflow: TaskID) -> TaskRecord? {
+        guard let index = index(of: workflow),
+            let member = ledgers[index].workflows[workflow]?.members.first(where: { $0 != workflow })
+                ?? ledgers[index].workflows[workflow]?.groups.first?.members.first
+        else { return nil }
+        return task(member)
     }
 }
 

@@ -5,20 +5,6 @@ public import ApusPrimitives
 /// A timer is removed as soon as its reason is gone. Otherwise a finished task would use memory until the timer fires,
 /// which may be a year later. Timers belong to their ledger and are dropped with it.
 extension TaskOwner {
-    struct TaskTimer: Ordered, Comparable {
-        var at: Instant
-        var id: TaskID
-
-        var key: TaskTimer { self }
-        static func < (a: TaskTimer, b: TaskTimer) -> Bool { (a.at, a.id) < (b.at, b.id) }
-    }
-
-    /// Sets a timer for a task. One timer serves all of the task's deadlines at that time.
-    mutating func setTimer(at time: Instant, for id: TaskID, in index: Int) {
-        let timer = TaskTimer(at: time, id: id)
-        if ledgers[index].timers.position(of: timer) == nil { ledgers[index].timers.insert(timer) }
-    }
-
     /// Removes a task's timer, unless another deadline of the task falls at the same time.
     mutating func removeTimer(at time: Instant, for id: TaskID, in index: Int) {
         guard !leases.needsTimer(at: time, for: id) else { return }
@@ -27,14 +13,13 @@ extension TaskOwner {
         {
             return
         }
-        ledgers[index].timers.remove(TaskTimer(at: time, id: id))
+        ledgers[index].removeTimer(at: time, for: id)
     }
 
     /// The time of the next timer, end of a fencing delay or end of a circuit breaker's cooldown. Nil if there is none.
     public var nextTimerDeadline: Instant? {
-        [ledgers.lazy.compactMap(\.timers.first?.at).min(), nextFencingDelayEnd, gates.nextCooldownEnd].compactMap {
-            $0
-        }.min()
+        let nextTimer = ledgers.lazy.compactMap(\.timers.first?.at).min()
+        return [nextTimer, nextFencingDelayEnd, scheduler.gates.nextCooldownEnd].compactMap { $0 }.min()
     }
 
     /// Handles the timers that are due: makes delayed and fenced tasks ready, and expires tasks that did not start in
@@ -43,12 +28,11 @@ extension TaskOwner {
     /// Handles at most `tasksPerStep` timers. If more are due, `nextTimerDeadline` stays in the past.
     public mutating func fireDueTimers(at now: Instant, timestamp: Timestamp) {
         endElapsedFencingDelays(at: now)
-        gates.endExpiredCooldowns(at: now, ready: &ready)
+        scheduler.endExpiredCooldowns(at: now)
         var remaining = settings.tasksPerStep
         for index in ledgers.indices {
-            while remaining > 0, let timer = ledgers[index].timers.first, timer.at <= now {
+            while remaining > 0, let timer = ledgers[index].popDueTimer(at: now) {
                 remaining -= 1
-                _ = ledgers[index].timers.popFirst()
                 guard let record = ledgers[index].primary.state[timer.id] else {
                     leases.revoked[timer.id] = nil
                     continue

@@ -1,9 +1,9 @@
 import ApusPrimitives
 
-/// The rules of queues, and the credits that an owner holds for them. See `TaskOwner+Credits.swift`.
+/// The rules of queues, and the credits that an owner holds for them. See `ReadyScheduler`.
 ///
 /// This type knows no tasks. The owner blocks or unblocks a queue whose credits have changed
-/// (`TaskOwner.updateBlockedState`).
+/// (`ReadyScheduler.updateBlockedState`).
 struct QueueLimits: Sendable {
     private struct Credits: Sendable {
         var count = 0

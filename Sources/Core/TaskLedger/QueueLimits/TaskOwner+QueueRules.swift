@@ -1,58 +1,35 @@
-import ApusPrimitives
+public import ApusPrimitives
 
-/// The settings of one queue that an owner enforces.
-public struct QueueRules: Hashable, Sendable {
-    /// Whether the queue is paused, so that none of its tasks start or are granted.
-    public var isPaused: Bool
-    /// The queue's share of the starts while several queues have ready tasks of the same priority. The default is 1.
-    public var weight: UInt16
-    /// The maximum number of the queue's unfinished tasks on this node, or nil if the queue has no limit.
-    public var maxLength: Int?
-    /// The maximum bytes (`TaskSpec.cost`) of the queue's unfinished tasks on this node, or nil if the queue has no
-    /// limit.
-    public var maxBytes: Int?
-    /// Whether the queue has a cluster-wide limit on starts per second.
-    public var hasRate: Bool
-    /// Whether the queue has a cluster-wide limit on running tasks.
-    public var hasConcurrency: Bool
-
-    public init(
-        isPaused: Bool = false, weight: UInt16 = 1, maxLength: Int? = nil, maxBytes: Int? = nil, hasRate: Bool = false,
-        hasConcurrency: Bool = false
-    ) {
-        self.isPaused = isPaused
-        self.weight = weight
-        self.maxLength = maxLength
-        self.maxBytes = maxBytes
-        self.hasRate = hasRate
-        self.hasConcurrency = hasConcurrency
-    }
-
-    /// Whether each start needs a credit from the queue's home.
-    var isLimited: Bool { hasRate || hasConcurrency }
-}
-
-/// Enforces queue settings: pauses, weights and length limits.
+/// Enforces the length limits of queues, and passes the other queue and type settings to `ReadyScheduler`.
 extension TaskOwner {
     /// Applies the queue settings of a new view. Queues that are not listed use the defaults.
-    public mutating func setQueueRules(_ new: [String: QueueRules]) {
-        let old = limits.rules
-        limits.rules = new
-        for queue in Set(old.keys).union(new.keys).sorted() where old[queue] != new[queue] {
-            ready.setShare(new[queue].flatMap { $0.weight == 1 ? nil : $0.weight }, of: queue)
-            updateBlockedState(of: queue)
+    public mutating func setQueueRules(_ new: [String: QueueRules]) { scheduler.setQueueRules(new) }
+
+    /// Applies the type rules of a new view. Types that are not listed have no limits.
+    public mutating func setTypeRules(_ new: [String: TypeRules]) { scheduler.setTypeRules(new, ledgers: ledgers) }
+
+    /// The breakers that are open or half-open, sorted by type, with the queues in which tasks wait for them.
+    public var openBreakers: [(type: String, state: BreakerState, queues: [String])] {
+        scheduler.gates.byType.compactMap { type, gate in
+            gate.breakerState.map { (type, $0, scheduler.ready.queues(of: type)) }
         }
-        for queue in limits.invalidateCredits() { updateBlockedState(of: queue) }
+        .sorted { $0.type < $1.type }
     }
 
-    /// Blocks or unblocks a queue in the ready queue, depending on whether it is paused or lacks credits.
-    mutating func updateBlockedState(of queue: String) {
-        let isPaused = limits.isPaused(queue)
-        let isBlocked = isPaused || limits.lacksCredits(queue)
-        limits.updateStarvation(queue, hasReady: readyCountByQueue[queue] != nil)
-        guard isBlocked != ready.isBlocked(queue) else { return }
-        readyCount += (readyCountByQueue[queue] ?? 0) * (isBlocked ? -1 : 1)
-        ready.setBlocked(isBlocked, queue)
+    // MARK: Credits
+
+    /// Returns the credit requests and lease reports that must be sent to queue homes now.
+    ///
+    /// - Parameter spare: The number of tasks that could start now, on this node or on waiting thieves.
+    public mutating func takeCreditRequests(spare: Int, at now: Instant) -> [CreditRequest] {
+        scheduler.takeCreditRequests(spare: isPaused ? 0 : spare, ledgers: ledgers, at: now)
+    }
+
+    /// Handles the home's response to the request that was sent at `sent`. `grant` is nil if no response arrived.
+    public mutating func receive(
+        _ grant: CreditGrant?, of queue: String, number: UInt64, sent: Instant, at now: Instant
+    ) {
+        scheduler.acceptGrant(grant, of: queue, number: number, sent: sent, at: now)
     }
 
     // MARK: Length limits
@@ -88,7 +65,9 @@ extension TaskOwner {
 
     /// Returns the queue's remaining capacity, or nil if the queue has no limit.
     private func queueCapacity(of queue: String) -> QueueCapacity? {
-        guard let rules = limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else { return nil }
+        guard let rules = scheduler.limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else {
+            return nil
+        }
         let length = length(of: queue)
         return QueueCapacity(
             tasks: rules.maxLength.map { max(0, $0 - length) } ?? .max,
@@ -106,27 +85,12 @@ extension TaskOwner {
 
     /// Returns the length of the longest prefix of `specs` that fits the limits of their queues.
     public func countWithinQueueLimits(_ specs: [TaskSpec]) -> Int {
-        guard !limits.rules.isEmpty else { return specs.count }
+        guard !scheduler.limits.rules.isEmpty else { return specs.count }
         var capacities: [String: QueueCapacity?] = [:]
         for (position, spec) in specs.enumerated() {
             if capacities[spec.queue] == nil { capacities[spec.queue] = .some(queueCapacity(of: spec.queue)) }
             if capacities[spec.queue]??.reserve(spec.cost) == false { return position }
         }
         return specs.count
-    }
-
-    // MARK: Ready counts
-
-    mutating func adjustReadyCount(_ change: Int, of queue: String, in index: Int) {
-        let count = (ledgers[index].readyCountByQueue[queue] ?? 0) + change
-        ledgers[index].readyCountByQueue[queue] = count == 0 ? nil : count
-        if ledgers[index].fencedUntil == nil { adjustReadyCount(change, of: queue) }
-    }
-
-    mutating func adjustReadyCount(_ change: Int, of queue: String) {
-        let count = (readyCountByQueue[queue] ?? 0) + change
-        readyCountByQueue[queue] = count == 0 ? nil : count
-        if limits.needsCredits { limits.updateStarvation(queue, hasReady: count != 0) }
-        if !ready.isBlocked(queue) { readyCount += change }
     }
 }

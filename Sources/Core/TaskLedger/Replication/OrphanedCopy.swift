@@ -62,7 +62,7 @@ public struct OrphanedCopy: Sendable {
     }
 
     /// Returns the reserved key that records which tasks a forced primary may have missed
-    /// (`TaskOwner.recordMissedRange`).
+    /// (`OwnedLedger.recordMissedRange`).
     static func missedRangeMarker(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)missed/\(ledger)") }
 
     /// Returns the reserved key that records that a ledger expects more of a backup

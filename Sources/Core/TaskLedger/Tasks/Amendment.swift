@@ -105,15 +105,3 @@ extension TaskRecord {
         if status != .blocked { status = due == nil ? .pending : .scheduled }
     }
 }
-
-extension TaskOwner {
-    /// Records an amendment, and updates the task's timers.
-    mutating func amend(_ id: TaskID, _ change: Amendment, in index: Int) {
-        let before = ledgers[index].primary.state[id]?.expires
-        record(.amended(id, change), in: index)
-        guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
-        if let before, before != record.expires { removeTimer(at: before, for: id, in: index) }
-        if let expires = record.expires { setTimer(at: expires, for: id, in: index) }
-        if record.status == .scheduled, let due = record.due { setTimer(at: due, for: id, in: index) }
-    }
-}

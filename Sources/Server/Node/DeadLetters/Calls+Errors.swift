@@ -36,7 +36,7 @@ extension OwnedQueue {
         var scan = ErrorGroupScan()
         let (terms, now) = (owner.terms, node.timestamp)
         runInSteps { [self] in
-            guard owner.groupErrors(&scan, where: { request.matches($0, at: now) }) else { return false }
+            guard owner.inspector.groupErrors(&scan, where: { request.matches($0, at: now) }) else { return false }
             var groups = scan.groups
             for group in node.meters.onLoop.errors.recentGroups(
                 at: now, queue: request.queue, taskType: request.taskType)
@@ -51,7 +51,7 @@ extension OwnedQueue {
     fileprivate func findStalledKeys(_ reply: @escaping @Sendable (StalledKeys) -> Void) {
         var scan = StalledKeyScan()
         runInSteps { [self] in
-            let isFinished = owner.findStalledKeys(&scan, at: node.now, timestamp: node.timestamp)
+            let isFinished = owner.inspector.findStalledKeys(&scan, at: node.now, timestamp: node.timestamp)
             if isFinished { reply(scan.found) }
             return isFinished
         }

@@ -78,7 +78,7 @@ extension OwnedQueue {
         let begin = node.now
         runInSteps { [self] in
             if found.isEmpty {
-                isSearched = owner.search(&search) { record in
+                isSearched = owner.inspector.search(&search) { record in
                     guard matches(record, tally.startedAt), owner.isBulkCancellable(record) else { return nil }
                     if request.isDryRun {
                         result.count(record.lease == nil ? .cancelled : .requested)

@@ -49,7 +49,7 @@ extension NodeContext {
         }
         let begun =
             replicas.copies.flatMap { $0.state.startedTasks(by: peer) }
-            + components.queue.onLoop { $0.owner.startedTasks(by: peer) }
+            + components.queue.onLoop { $0.owner.inspector.startedTasks(by: peer) }
         let digests = Array(Set(begun.lazy.map(WorkDigest.compute)).prefix(Limits.suspects))
         guard isInbound || !digests.isEmpty else { return }
         let crashReport = CrashReport(subject: peer, digests: digests, isComplete: isInbound)

@@ -21,7 +21,7 @@ struct NodeStats: Sendable {
     var aggregatedQueueCount: Int
     var tables: [TableStats]
     var counters: TaskOwner.Counters
-    var keys: TaskOwner.KeySummary
+    var keys: LedgerInspector.KeySummary
     var stolen: UInt64
     var busySlots: Int
     var members: [MemberRecord]
@@ -54,7 +54,7 @@ extension OwnedQueue {
         let (queues, together) = measureQueues()
         return NodeStats(
             counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together, tables: tableStats,
-            counters: owner.counters, keys: owner.keySummary,
+            counters: owner.counters, keys: owner.inspector.keySummary,
             stolen: components.slots.onLoop { $0.stolenCount },
             busySlots: components.slots.onLoop { $0.running.count },
             members: components.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,

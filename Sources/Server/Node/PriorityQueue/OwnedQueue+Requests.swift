@@ -231,15 +231,16 @@ extension OwnedQueue {
             unwrittenResults: node.registry.storesResults ? UInt64(owner.unwrittenCount) : 0,
             isRegistryConnected: node.components.registry.onLoop { $0.isConnected },
             ledgers: servedLedgers,
-            queues: owner.statusCountsByQueue().prefix(Limits.reportedQueues).map { depth in
+            queues: owner.inspector.statusCountsByQueue().prefix(Limits.reportedQueues).map { depth in
                 NodeStatus.Queue(
                     name: depth.queue, counts: depth.counts.map { UInt64(max(0, $0)) },
                     oldestAge: owner.oldestAge(of: depth.queue, at: node.now),
                     statistics: owner.statistics(of: depth.queue, at: node.now))
             }, failovers: failoverReports, disk: diskStatus, readiness: readiness, deadLetters: deadLetterStats,
             retention: NodeStatus.Retention(
-                outcomes: UInt64(owner.outcomeSummary.count), outcomeBytes: UInt64(owner.outcomeSummary.cost),
-                evicted: owner.outcomeSummary.evictedEarly, queuedBytes: UInt64(owner.usedCapacityBytes)),
+                outcomes: UInt64(owner.inspector.outcomeSummary.count),
+                outcomeBytes: UInt64(owner.inspector.outcomeSummary.cost),
+                evicted: owner.inspector.outcomeSummary.evictedEarly, queuedBytes: UInt64(owner.usedCapacityBytes)),
             turns: turns.wallTime.p999.map {
                 NodeStatus.Turns(
                     p999: $0, longest: turns.wallTime.longest, p999Work: turns.cpuTime.p999 ?? .zero,
@@ -266,7 +267,7 @@ extension OwnedQueue {
         let files = node.results.capacity
         status.files = NodeStatus.Files(
             count: UInt64(files.count), bytes: UInt64(files.bytes), limit: UInt64(files.limit))
-        let keys = owner.keySummary
+        let keys = owner.inspector.keySummary
         status.keys = NodeStatus.Keys(
             count: UInt64(keys.count), bytes: UInt64(keys.bytes), limit: UInt64(keys.limit))
         return status

@@ -307,7 +307,7 @@ final class ResultStore: @unchecked Sendable {
     }
 
     private func underReplicated(_ now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
-        node.components.queue.onLoop { $0.owner.detachedResults }.filter { item in
+        node.components.queue.onLoop { $0.owner.inspector.detachedResults }.filter { item in
             item.result.holders.count { now.members.contains($0) } < min(now.copies, now.members.alive.count)
         }
     }
@@ -380,7 +380,7 @@ final class ResultStore: @unchecked Sendable {
         var bytes = 0
         while batch.count < Limits.scrubbedResults, bytes < Limits.scrubbedBytes {
             let next = plan.nextResult(at: node.now) {
-                node.components.queue.onLoop { $0.owner.detachedResults.map(\.id) }
+                node.components.queue.onLoop { $0.owner.inspector.detachedResults.map(\.id) }
             }
             guard let next else { break }
             let known = node.components.queue.onLoop { $0.owner.task(next.task)?.detachedResult }

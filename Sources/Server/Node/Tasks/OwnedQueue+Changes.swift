@@ -35,7 +35,7 @@ extension OwnedQueue {
     }
 
     var deadLetterStats: NodeStatus.DeadLetters {
-        let deadLetterStats = owner.deadLetterSummary
+        let deadLetterStats = owner.inspector.deadLetterSummary
         return NodeStatus.DeadLetters(
             count: UInt64(deadLetterStats.count), bytes: UInt64(deadLetterStats.cost), oldest: deadLetterStats.oldest,
             dropped: deadLetterStats.dropped)

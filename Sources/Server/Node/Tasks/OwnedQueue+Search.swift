@@ -30,7 +30,7 @@ extension OwnedQueue {
         if request.isDeadLetterQuery, !owner.isRecovering {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
             return runInSteps { [self] in
-                let isOver = owner.search(&search) { matches($0, node.timestamp) }
+                let isOver = owner.inspector.search(&search) { matches($0, node.timestamp) }
                 if isOver { sendPage(search.tasks) }
                 return isOver
             }
@@ -39,7 +39,7 @@ extension OwnedQueue {
             before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
         search.scope = request.reading
         runInSteps { [self] in
-            let isOver = owner.search(&search, select: visibleMatch)
+            let isOver = owner.inspector.search(&search, select: visibleMatch)
             if isOver { sendPage(search.tasks, stoppedAt: search.stoppedAt) }
             return isOver
         }
@@ -50,7 +50,7 @@ extension OwnedQueue {
         let terms = owner.terms
         let (now, matches) = (node.timestamp, makeFilter(for: request))
         runInSteps { [self] in
-            owner.groupDeadLetters(&walk) { matches($0, now) }
+            owner.inspector.groupDeadLetters(&walk) { matches($0, now) }
             if walk.isComplete {
                 reply(DeadLetterGroupsReply(groups: walk.groups, covered: ledgersOwned(since: terms)))
             }

@@ -245,7 +245,7 @@ import Testing
         }
         isDrained = harness.isDrained()
         #expect(isDrained && harness.status(id) == nil)
-        #expect(harness.owner.outcomeSummary.evictedEarly == 0, "the registry has it")
+        #expect(harness.owner.inspector.outcomeSummary.evictedEarly == 0, "the registry has it")
     }
 
     @Test func inheritedLedgerIsDrainedWhenAllOutcomesAreStored() {

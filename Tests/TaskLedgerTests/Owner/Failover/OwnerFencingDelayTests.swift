@@ -340,7 +340,7 @@ import Testing
         #expect(harness.owner.fencedTaskCount == Limits.tasksPerStep, "no step goes through more")
         harness.finishRecoveryScan()
         #expect(harness.owner.fencedTaskCount == 20_000)
-        #expect(harness.owner.ready.head == nil, "nothing of it has a turn")
+        #expect(harness.owner.scheduler.ready.head == nil, "nothing of it has a turn")
         harness.now += Self.fencingDelay
         harness.fireDueTimers()
         #expect(harness.owner.readyCount == 20_000)

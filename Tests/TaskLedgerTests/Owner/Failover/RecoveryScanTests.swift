@@ -72,8 +72,8 @@ import Testing
             for _ in 0..<steps { harness.owner.continueRecoveryScan(at: harness.now) }
             harness.stepDown()
             #expect(
-                harness.owner.readyCount == 0 && harness.owner.ready.count == 0
-                    && harness.owner.readyCountByQueue.isEmpty)
+                harness.owner.readyCount == 0 && harness.owner.scheduler.ready.count == 0
+                    && harness.owner.scheduler.readyCountByQueue.isEmpty)
             #expect(harness.owner.uncommittedOutcomes.isEmpty)
         }
     }

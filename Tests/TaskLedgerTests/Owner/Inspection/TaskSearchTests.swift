@@ -37,7 +37,7 @@ import Testing
         _ search: TaskSearch, in harness: OwnerHarness, type: String? = nil
     ) -> (search: TaskSearch, found: [UInt64]) {
         var search = search
-        while !harness.owner.search(&search, select: { type == nil || $0.spec.type == type ? $0 : nil }) {}
+        while !harness.owner.inspector.search(&search, select: { type == nil || $0.spec.type == type ? $0 : nil }) {}
         return (search, search.tasks.map(\.id.low))
     }
 
@@ -122,7 +122,8 @@ import Testing
         _ = try harness.submit(TaskOwnerTests.makeSpec(), TaskOwnerTests.makeSpec())
         func runSearch(_ search: DeadLetterSearch, _ message: String? = nil) -> [TaskID] {
             var search = search
-            while !harness.owner.search(&search, where: { message == nil || $0.failure?.message == message }) {}
+            while !harness.owner.inspector.search(&search, where: { message == nil || $0.failure?.message == message })
+            {}
             return search.tasks.map(\.id)
         }
         #expect(runSearch(DeadLetterSearch(before: nil, limit: 100)) == ids.sorted(by: >))
@@ -152,7 +153,7 @@ import Testing
         -> DeadLetterGroups
     {
         var scan = DeadLetterGroupScan()
-        while !scan.isComplete { harness.owner.groupDeadLetters(&scan, where: matches) }
+        while !scan.isComplete { harness.owner.inspector.groupDeadLetters(&scan, where: matches) }
         return scan.groups
     }
 

@@ -38,7 +38,7 @@ import Testing
         _ = try Self.makeDeadLetters(harness, 5)
         let counts = Self.runBulkChange(harness, isPurge: isPurge)
         #expect(counts == (5, 0))
-        #expect(harness.owner.deadLetterSummary.count == 0)
+        #expect(harness.owner.inspector.deadLetterSummary.count == 0)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 
@@ -49,8 +49,8 @@ import Testing
         for id in ids { harness.markOutcomeStored(id) }
         harness.owner.evictExcessDeadLetters(wallClock: Sample.timestamp)
         #expect(ids.map(harness.status) == [.failed, .failed, .failed])
-        #expect(harness.owner.deadLetterSummary.count == 3)
-        #expect(harness.owner.deadLetterSummary.oldest == Sample.timestamp)
+        #expect(harness.owner.inspector.deadLetterSummary.count == 3)
+        #expect(harness.owner.inspector.deadLetterSummary.oldest == Sample.timestamp)
         let isDrained = harness.isDrained()
         #expect(!isDrained)
         #expect(harness.owner.unwrittenCount == 0)
@@ -61,11 +61,11 @@ import Testing
         let ids = try Self.makeDeadLetters(harness, 2)
         let end = Timestamp(milliseconds: Sample.timestamp.milliseconds + Limits.deadLetterMilliseconds + 1)
         harness.owner.evictExcessDeadLetters(wallClock: end)
-        #expect(harness.owner.deadLetterSummary.count == 2, "the registry does not have their outcomes")
+        #expect(harness.owner.inspector.deadLetterSummary.count == 2, "the registry does not have their outcomes")
         harness.markOutcomeStored(ids[0])
         harness.owner.evictExcessDeadLetters(wallClock: end)
         #expect(ids.map(harness.status) == [nil, .failed])
-        #expect(harness.owner.deadLetterSummary.dropped == 1)
+        #expect(harness.owner.inspector.deadLetterSummary.dropped == 1)
         #expect(harness.owner.unwrittenCount == 1)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
@@ -88,10 +88,10 @@ import Testing
         harness.commitPendingEntries()
         for number in 1...UInt64(Limits.deadLetters + 2) { harness.markOutcomeStored(Sample.task(number)) }
         harness.owner.evictExcessDeadLetters(wallClock: Timestamp(milliseconds: 100_000))
-        #expect(harness.owner.deadLetterSummary.count == Limits.deadLetters)
+        #expect(harness.owner.inspector.deadLetterSummary.count == Limits.deadLetters)
         #expect(harness.status(Sample.task(UInt64(Limits.deadLetters + 2))) == nil)
         #expect(harness.status(Sample.task(1)) == .failed)
-        #expect(harness.owner.deadLetterSummary.dropped == 2)
+        #expect(harness.owner.inspector.deadLetterSummary.dropped == 2)
     }
 
     @Test func bulkRetryRetriesOnlyMatchingDeadLetters() throws {
@@ -105,7 +105,7 @@ import Testing
         #expect(isConfirmed)
         #expect((first + second).map(harness.status) == [.pending, .pending, .failed])
         #expect(harness.owner.readyCount == 2)
-        #expect(harness.owner.deadLetterSummary.count == 1)
+        #expect(harness.owner.inspector.deadLetterSummary.count == 1)
         let again = Self.runBulkChange(harness, isPurge: false, type: "a")
         #expect(again == (0, 0))
         #expect(harness.owner.firstInvariantViolation() == nil)
@@ -119,7 +119,8 @@ import Testing
         #expect(counts == (3, 0))
         #expect(ids.allSatisfy { harness.status($0) == nil })
         #expect(harness.owner.unwrittenCount == 0)
-        #expect(harness.owner.deadLetterSummary.count == 0 && harness.owner.deadLetterSummary.cost == 0)
+        #expect(
+            harness.owner.inspector.deadLetterSummary.count == 0 && harness.owner.inspector.deadLetterSummary.cost == 0)
     }
 
     @Test func bulkRetryStopsAtTheNodesCapacity() throws {
@@ -145,7 +146,7 @@ import Testing
             harness.commitPendingEntries()
             harness.owner.evictExcessDeadLetters(wallClock: Sample.timestamp)
         }
-        #expect(harness.owner.deadLetterSummary.count == 1)
+        #expect(harness.owner.inspector.deadLetterSummary.count == 1)
         #expect(harness.owner.unwrittenCount == 1)
         let record = try #require(harness.task(id))
         #expect(record.history.steps.count == Limits.historySteps)

@@ -53,7 +53,7 @@ import Testing
         try Self.finishWorkflow(harness, last)
         for _ in 0..<5 { _ = harness.node.isDrained() }
         #expect(harness.node.owner.ledgers[0].primary.state.tasks.isEmpty, "they go when the workflow is stored")
-        #expect(harness.node.owner.ledgers[0].retainedSteps.isEmpty)
+        #expect(harness.node.owner.ledgers[0].retention.retainedSteps.isEmpty)
     }
 
     /// After the registry is flushed, steps that are retained for their workflow must be written again too.
@@ -92,7 +92,7 @@ import Testing
         #expect(large.map(harness.status) == [nil, nil, .completed, .completed, .completed])
         #expect(harness.status(small) == .completed, "it takes no room there")
         #expect(harness.owner.fileUsage == TaskOwner.FileQuota(count: 3, bytes: 30 << 20))
-        #expect(harness.owner.outcomeSummary.evictedEarly == (hasRegistry ? 0 : 2))
+        #expect(harness.owner.inspector.outcomeSummary.evictedEarly == (hasRegistry ? 0 : 2))
         harness.owner.fileQuota.count = 1
         _ = harness.isDrained()
         #expect(harness.owner.fileUsage.count == 1 && harness.owner.firstInvariantViolation() == nil)
@@ -107,8 +107,8 @@ import Testing
         for _ in 0..<count { Self.cancelAndCommit(try #require(try harness.node.submit(spec).first), harness) }
         for _ in 0..<count { _ = harness.node.isDrained() }
         #expect(
-            harness.node.owner.outcomeSummary.cost <= Limits.outcomeBytes
-                && harness.node.owner.outcomeSummary.evictedEarly >= 10)
+            harness.node.owner.inspector.outcomeSummary.cost <= Limits.outcomeBytes
+                && harness.node.owner.inspector.outcomeSummary.evictedEarly >= 10)
         #expect(harness.status("a") == .completed && harness.node.owner.firstInvariantViolation() == nil)
     }
 
@@ -120,7 +120,7 @@ import Testing
         let end = Timestamp(milliseconds: Sample.timestamp.milliseconds + 2 * Limits.deadLetterMilliseconds)
         for _ in 0..<10 { harness.node.owner.evictExcessDeadLetters(wallClock: end) }
         #expect(ids.map(harness.node.status) == [.failed, nil, nil])
-        #expect(harness.status("a") == .failed && harness.node.owner.deadLetterSummary.count == 5)
+        #expect(harness.status("a") == .failed && harness.node.owner.inspector.deadLetterSummary.count == 5)
         try Self.finishWorkflow(harness, last)
         // The failed workflow stays retryable, and keeps its steps, until it expires here.
         harness.node.owner.evictExpiredOutcomes(wallClock: end)

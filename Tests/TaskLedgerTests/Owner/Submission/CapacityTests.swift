@@ -85,9 +85,9 @@ import Testing
             if hasRegistry, let id = ids.last { harness.markOutcomeStored(id) }
         }
         #expect(ids.map { harness.status($0) != nil } == [false, false, false, true, true, true], "the oldest first")
-        #expect(harness.owner.outcomeSummary.evictedEarly == (hasRegistry ? 0 : 3))
-        #expect(harness.owner.outcomeSummary.count == 3)
-        #expect(harness.owner.outcomeSummary.cost <= Limits.outcomeBytes)
+        #expect(harness.owner.inspector.outcomeSummary.evictedEarly == (hasRegistry ? 0 : 3))
+        #expect(harness.owner.inspector.outcomeSummary.count == 3)
+        #expect(harness.owner.inspector.outcomeSummary.cost <= Limits.outcomeBytes)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 
@@ -105,7 +105,7 @@ import Testing
             _ = harness.isDrained()
         }
         #expect(ids.map { harness.status($0) != nil } == [false, false, true], "the oldest first")
-        #expect(harness.owner.outcomeSummary.evictedEarly == 2)
+        #expect(harness.owner.inspector.outcomeSummary.evictedEarly == 2)
         #expect(harness.owner.unwrittenCount == 1)
         harness.markOutcomeStored(ids[2])
         #expect(harness.owner.unwrittenCount == 0)

@@ -112,7 +112,7 @@ struct WorkflowTests {
         for (days, kept) in [(2, 3), (8, 0)] {
             let time = Timestamp(milliseconds: Sample.timestamp.milliseconds + Int64(days) * 86_400_000)
             for _ in 0..<2 { harness.node.owner.evictExpiredOutcomes(wallClock: time) }
-            let count = harness.node.owner.outcomeSummary.count
+            let count = harness.node.owner.inspector.outcomeSummary.count
             #expect(count == kept)
         }
     }
@@ -143,7 +143,7 @@ struct WorkflowTests {
         #expect(root.failure?.type == "step_failed")
         #expect(root.failedBy == harness.refs["d"])
         // The failed step is a dead letter, but the workflow is not.
-        #expect(harness.node.owner.deadLetterSummary.count == 1)
+        #expect(harness.node.owner.inspector.deadLetterSummary.count == 1)
         #expect(harness.node.owner.firstInvariantViolation() == nil)
     }
 

@@ -23,7 +23,7 @@ extension TaskOwner {
         ensureRecovered(id, in: index)
         guard let record = ledgers[index].primary.state[id] else { return .unknown }
         guard !record.status.isFinal else { return .finished }
-        defer { deferUntilVisible(.accepted(request: request), in: index) }
+        defer { ledgers[index].deferUntilVisible(.accepted(request: request)) }
         return cancelOrStop(record, in: index, timestamp: timestamp, into: &effects)
     }
 
@@ -42,7 +42,7 @@ extension TaskOwner {
     /// schedule's `replace` policy, by a failing workflow, or by a deadline. All consequences follow from the committed
     /// outcome.
     mutating func terminate(_ task: TaskRecord, as reason: Termination, in index: Int, _ timestamp: Timestamp) {
-        let at = endTime(of: task, in: index, timestamp)
+        let at = ledgers[index].endTime(of: task, timestamp)
         record(
             reason == .expired ? .expired(task.id, at: at) : .cancelled(task.id, at: at), in: index,
             then: .ended(task.id))

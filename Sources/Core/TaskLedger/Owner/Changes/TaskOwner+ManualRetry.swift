@@ -21,7 +21,7 @@ extension TaskOwner {
     ) -> TaskChangeDecision {
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
         if record.spec.isWorkflow { return retryWorkflow(record, with: payloads, in: index, at: now, timestamp) }
-        if let root = workflowToRetry(for: record, in: index) {
+        if let root = ledgers[index].workflowToRetry(for: record) {
             guard mayRetryWorkflows else { return .unsettled }
             let named = payloads.map { NewPayload(ref: record.spec.workflow?.ref ?? "", payload: $0.payload) }
             let decision = retry(root, with: named, in: index, at: now, timestamp)
@@ -35,44 +35,27 @@ extension TaskOwner {
         return .done
     }
 
-    private func workflowToRetry(for step: TaskRecord, in index: Int) -> TaskRecord? {
-        guard step.status.isFinal, step.status != .completed, let part = step.spec.workflow, part.isStep,
-            !step.spec.isSubscriptionTask, let root = ledgers[index].primary.state[part.workflow]
-        else { return nil }
-        // Once a nested workflow has failed, the outer one may have run its compensations.
-        if root.status == .failed { return step.spec.saga == .outerWorkflow ? nil : root }
-        return !root.status.isFinal && root.spec.plan?.pausesOnFailure == true ? root : nil
-    }
-
     private func rejection(
         toRetryAlone record: TaskRecord, hasNewPayload: Bool, in index: Int, at now: Instant
     ) -> TaskChangeDecision? {
-        if isRetainedByWorkflow(record, in: index) { return .inWorkflow }
+        if ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
         guard record.status.isFinal else { return .notEnded }
         guard record.status != .completed else { return .completed }
         if let part = record.spec.workflow {
             let root = ledgers[index].primary.state[part.workflow]
-            if part.isStep, mayBeCompensated(record, root, in: index) { return .compensated }
+            if part.isStep, ledgers[index].mayBeCompensated(record, root) { return .compensated }
             // Only an unfinished workflow releases a step that waits for a group.
             if record.spec.join?.group != nil { return .inWorkflow }
             if !part.isStep, let root, record.spec.round != root.run - 1 { return .superseded }
         }
-        if record.spec.isSignal || !hasNewPayload, isSuperseded(record, in: index, at: now) { return .superseded }
+        if record.spec.isSignal || !hasNewPayload, ledgers[index].isSuperseded(record, at: now) { return .superseded }
         return remainingCapacity > 0 && !ledgers[index].primary.isCongested ? nil : .full
-    }
-
-    private func mayBeCompensated(_ step: TaskRecord, _ root: TaskRecord?, in index: Int) -> Bool {
-        guard let root, step.spec.saga != .outerWorkflow else { return step.spec.saga != nil }
-        guard root.status != .completed else { return false }
-        return step.spec.saga != nil || members(of: root, in: index).contains { $0.spec.workflow?.compensation != nil }
     }
 
     mutating func startNewRun(
         of record: TaskRecord, timing: RunTiming = RunTiming(), in index: Int, at now: Instant, _ timestamp: Timestamp
     ) {
-        if !stopRetaining(record, in: index), let position = ledgers[index].evictable.firstIndex(of: record.id) {
-            ledgers[index].evictable.remove(at: position)
-        }
+        ledgers[index].retention.removeForNewRun(record)
         self.record(.retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp, timing: timing), in: index)
         // A replica of Apus 1.2 skips `timing`, but applies the same times from an amendment.
         let expiry = timing.expires.map { Amendment.Expiry(at: $0, afterSubmission: timing.expiry ?? 0) }

@@ -88,7 +88,7 @@ extension TaskOwner {
             case .completeExternally(let completion, let token):
                 completeExternally(completion, under: token, for: record, in: index, at: now, timestamp)
             }
-        if decision == .done { deferUntilVisible(.accepted(request: request), in: index) }
+        if decision == .done { ledgers[index].deferUntilVisible(.accepted(request: request)) }
         return decision
     }
 
@@ -117,12 +117,12 @@ extension TaskOwner {
         switch changed.status {
         case .pending:
             decrementReadyCount(for: record, in: index)
-            ready.remove(readyItem(for: record, in: ledgers[index].primary.id))
+            scheduler.ready.remove(readyItem(for: record, in: ledgers[index].primary.id))
             addToReadyQueue(changed, in: index)
         case .scheduled:
-            if let due { setTimer(at: due, for: record.id, in: index) }
+            if let due { ledgers[index].setTimer(at: due, for: record.id) }
         case .blocked:
-            if let end = changed.waitDeadline { setTimer(at: end, for: record.id, in: index) }
+            if let end = changed.waitDeadline { ledgers[index].setTimer(at: end, for: record.id) }
         case .processing, .completed, .failed, .cancelled, .expired:
             break
         }

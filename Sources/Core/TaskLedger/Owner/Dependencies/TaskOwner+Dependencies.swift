@@ -97,11 +97,11 @@ extension TaskOwner {
             }
             record(.dependencyEnded(child, parent, outcome, at: timestamp), in: index)
             guard let record = ledgers[index].primary.state[child] else { continue }
-            if record.needsExpiryTime { setTimer(at: record.enqueuedAt, for: child, in: index) }
+            if record.needsExpiryTime { ledgers[index].setTimer(at: record.enqueuedAt, for: child) }
             if record.awaitsGroup, let root = record.spec.workflow?.workflow { dirtyWorkflows.insert(root) }
             guard record.status.isFinal else { continue }
             uncommittedOutcomes.insert(child)
-            deferUntilVisible(.ended(child), in: index)
+            ledgers[index].deferUntilVisible(.ended(child))
         }
         if !remaining.isEmpty { parents.add(remaining, of: parent) }
         return remaining.isEmpty

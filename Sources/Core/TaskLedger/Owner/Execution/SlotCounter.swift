@@ -21,12 +21,16 @@ struct SlotCounter: Sendable {
     mutating func setIdleCount(_ idle: Int) { free = max(0, idle - reserved) }
 
     mutating func occupy(isReserved: Bool) {
+        invariant(free > 0, "a task starts only in a free slot")
         free -= 1
         if isReserved { reserved += 1 }
     }
 
     /// Ends a reservation, because the lease was committed or never will be.
-    mutating func endReservation() { reserved -= 1 }
+    mutating func endReservation() {
+        invariant(reserved > 0, "each slot reservation ends once")
+        reserved -= 1
+    }
 
     mutating func endIsolation(of id: TaskID) { if isolatedTask == id { isolatedTask = nil } }
 }

@@ -62,7 +62,7 @@ extension TaskOwner {
         }
         // Wait for the executor to resend: a step's end time must follow all earlier ones, which the recovery scan has
         // not all found yet.
-        if ledgers[index].recoveryScan != nil, record.spec.workflow != nil { return }
+        if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return }
         if record.status.isFinal {
             discardLateReport(report, record, from: executor, in: index)
             return
@@ -75,7 +75,7 @@ extension TaskOwner {
             }
         }
         let (queue, type) = (record.spec.queue, record.spec.type)
-        let settle = Action.settle(attempt, executor)
+        let settle = CommitAction.settle(attempt, executor)
         guard attempt.token.run == record.run else {
             // An earlier run already has its outcome, or the current run would not have started.
             if attempt.token.run < record.run { return discardLateReport(report, record, from: executor, in: index) }
@@ -87,13 +87,13 @@ extension TaskOwner {
                 effects.append(
                     .stop(AttemptID(ledger: attempt.ledger, id: attempt.id, token: lease.token), at: lease.holder))
             }
-            let end = endTime(of: record, in: index, timestamp)
+            let end = ledgers[index].endTime(of: record, timestamp)
             // Release the copy, or the following mutation would trigger copy-on-write of the record's storage.
             _ = consume record
             self.record(
                 .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), in: index,
                 then: .ended(attempt.id))
-            gates.recordAttemptResult(of: type, hasFailed: false, at: now, ready: &ready)
+            scheduler.recordAttemptResult(of: type, hasFailed: false, at: now)
             meters.recordCompletion(in: queue, at: now)
             ledgers[index].primary.whenCommitted(settle)
             return
@@ -121,7 +121,7 @@ extension TaskOwner {
             failAttempt(record, lease, failure, by: executor.name, in: index, at: now, timestamp: timestamp)
         case .suspended(let suspension):
             suspend(record, lease, suspension, by: executor.name, in: index, at: now, timestamp: timestamp)
-            gates.recordAttemptResult(of: type, hasFailed: false, at: now, ready: &ready)
+            scheduler.recordAttemptResult(of: type, hasFailed: false, at: now)
         case .released where !record.isCancelRequested:
             self.record(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
         case .stopped, .released:
@@ -135,7 +135,7 @@ extension TaskOwner {
     private mutating func discardLateReport(
         _ report: AttemptReport, _ record: TaskRecord, from executor: NodeID, in index: Int
     ) {
-        if isDuplicate(report, of: record.finalToken, in: index) {
+        if ledgers[index].registerDuplicate(report, of: record.finalToken) {
             meters.counters.duplicatesDiscarded += 1
             self.record(.duplicateDiscarded(record.id), in: index)
         }
@@ -145,24 +145,8 @@ extension TaskOwner {
     /// Settles a report for a recently evicted task. A report for a task that was never known is not settled.
     private mutating func discardReportForEvictedTask(_ report: AttemptReport, from executor: NodeID, in index: Int) {
         guard let final = ledgers[index].primary.state.recentlyEvicted[report.attempt.id] else { return }
-        if isDuplicate(report, of: final, in: index) { meters.counters.duplicatesDiscarded += 1 }
+        if ledgers[index].registerDuplicate(report, of: final) { meters.counters.duplicatesDiscarded += 1 }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
-    }
-
-    /// Returns whether the report is a second outcome that has not been counted yet.
-    ///
-    /// A resend of the winning report is not a duplicate, nor is an attempt that did not finish the task. A duplicate
-    /// is resent until it is settled, but counts once.
-    private mutating func isDuplicate(_ report: AttemptReport, of final: FencingToken?, in index: Int) -> Bool {
-        switch report.outcome {
-        case .stopped, .released, .suspended: return false
-        case .completed, .failed:
-            guard final != report.attempt.token else { return false }
-            if ledgers[index].countedDuplicates.count >= Limits.rememberedEvictions {
-                ledgers[index].countedDuplicates.removeAll()
-            }
-            return ledgers[index].countedDuplicates.insert(report.attempt).inserted
-        }
     }
 
     mutating func failAttempt(
@@ -172,7 +156,7 @@ extension TaskOwner {
     ) {
         defer {
             if failure.isRetryable, !record.isCancelRequested {
-                gates.recordAttemptResult(of: record.spec.type, hasFailed: true, at: now, ready: &ready)
+                scheduler.recordAttemptResult(of: record.spec.type, hasFailed: true, at: now)
             }
         }
         if record.isCancelRequested {

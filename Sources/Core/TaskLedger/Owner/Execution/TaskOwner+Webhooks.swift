@@ -28,19 +28,15 @@ extension TaskOwner {
     public var hasPendingCallbacks: Bool { !pendingCallbacks.isEmpty }
 
     /// Queues a webhook delivery for a task whose outcome was committed, if the task needs one.
-    mutating func queueCallback(of record: TaskRecord, in index: Int) {
-        if needsDelivery(record, in: index) { pendingCallbacks.insert(record.id) }
-    }
-
-    private func needsDelivery(_ record: TaskRecord, in index: Int) -> Bool {
-        return record.hasPendingCallback
+    mutating func queueCallback(of record: TaskRecord) {
+        if record.hasPendingCallback { pendingCallbacks.insert(record.id) }
     }
 
     /// Creates the delivery tasks for all queued callbacks. Call this once per turn.
     public mutating func createPendingDeliveries(at now: Instant) {
         for id in pendingCallbacks.sorted() {
             guard let index = index(of: id), let record = ledgers[index].primary.state[id],
-                needsDelivery(record, in: index),
+                record.hasPendingCallback,
                 let delivery = record.makeDelivery(at: now)
             else { continue }
             recordDelivery(delivery, of: id, in: index)
@@ -56,12 +52,6 @@ extension TaskOwner {
         record(.callbackCreated(id, delivery), in: index)
         guard let created = ledgers[index].primary.state[delivery.id] else { return }
         updateDerivedState(for: created, previousStatus: before, in: index)
-    }
-
-    /// Returns whether a finished task's record must not be evicted yet, because its workflow or its webhook still
-    /// needs it.
-    func mustRetain(_ record: TaskRecord, in index: Int) -> Bool {
-        isRetainedByWorkflow(record, in: index) || record.hasPendingCallback
     }
 }
 

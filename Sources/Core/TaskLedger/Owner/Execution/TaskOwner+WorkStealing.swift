@@ -29,7 +29,7 @@ extension TaskOwner {
         timestamp: Timestamp, queues: [String] = [], serves: (String) -> Bool = { _ in true }
     ) -> Int {
         guard !isPaused, limit > 0 else { return 0 }
-        expireCredits(at: now)
+        scheduler.expireCredits(at: now)
         var kept: [FilteredReadyQueue.Item] = []
         var granted: [(ledger: Int, assignment: Assignment)] = []
         var size = 0
@@ -42,16 +42,16 @@ extension TaskOwner {
         func addToGrant(_ record: TaskRecord, in index: Int) -> Lease {
             size += record.cost
             work += meters.durations.mean(of: record.spec.type)
-            let assignment = makeAssignment(record, in: index)
+            let assignment = ledgers[index].makeAssignment(record)
             granted.append((index, assignment))
             return Lease(token: assignment.token, holder: thief, at: timestamp, isStarted: false)
         }
         // Keep the first task, unless it is the only ready task.
         var keepsNextTask = ownReadyCount > 1
         var isFirst = true
-        while wantsMore(), let taken = ready.popLocalType(in: queues) {
+        while wantsMore(), let taken = scheduler.ready.popLocalType(in: queues) {
             guard let (index, record) = readyTask(for: taken) else { continue }
-            let runsHere = ready.servesLocally(queue: taken.queue)
+            let runsHere = scheduler.ready.servesLocally(queue: taken.queue)
             let isSuitable = !(runsHere && record.isSuspectedPoison) && serves(record.spec.type) && isEligible(record)
             var isGrantable = isSuitable
             // Keep no tasks from a thief that serves only some queues, because those tasks may be far from the head of
@@ -70,18 +70,18 @@ extension TaskOwner {
             }
             let lease = addToGrant(record, in: index)
             self.record(.leased(record.id, lease), in: index)
-            useCredit(record.spec.queue)
+            scheduler.useCredit(record.spec.queue)
         }
-        ready.putBack(kept)
-        while wantsMore(), let item = ready.popNonLocalType(in: queues, where: serves) {
+        scheduler.ready.putBack(kept)
+        while wantsMore(), let item = scheduler.ready.popNonLocalType(in: queues, where: serves) {
             guard let (index, record) = readyTask(for: item) else { continue }
             guard isEligible(record) else {
-                ready.putBack(CollectionOfOne(item))
+                scheduler.ready.putBack(CollectionOfOne(item))
                 break
             }
             let lease = addToGrant(record, in: index)
             self.record(.leased(record.id, lease), in: index)
-            useCredit(record.spec.queue)
+            scheduler.useCredit(record.spec.queue)
         }
         for index in ledgers.indices {
             let assignments = granted.filter { $0.ledger == index }.map(\.assignment)

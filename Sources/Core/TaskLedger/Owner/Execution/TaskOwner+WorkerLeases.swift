@@ -26,29 +26,29 @@ extension TaskOwner {
         timestamp: Timestamp
     ) -> [Assignment] {
         guard !isPaused, leaseRequest.wanted > 0 else { return [] }
-        expireCredits(at: now)
+        scheduler.expireCredits(at: now)
         var wanted = FilteredReadyQueue.WorkerFilter(types: Set(leaseRequest.taskTypes), queues: leaseRequest.queues)
         var assignments: [Assignment] = []
         var size = 0
         func fitsResponse(_ record: TaskRecord) -> Bool { assignments.isEmpty || size + record.cost <= bytes }
         func leaseTask(_ record: TaskRecord, in index: Int) {
             size += record.cost
-            let assignment = makeAssignment(record, in: index)
+            let assignment = ledgers[index].makeAssignment(record)
             let lease = Lease(
                 token: assignment.token, holder: holder, at: timestamp, isStarted: false,
                 workerLeaseMilliseconds: leaseRequest.leaseMilliseconds)
             self.record(.leased(record.id, lease), in: index)
-            useCredit(record.spec.queue)
+            scheduler.useCredit(record.spec.queue)
             trackWorkerLease(lease, of: assignment.attempt, record.spec, at: now, contactNode: contactNode)
             assignments.append(assignment)
         }
         func exceedsSortKeyLimit(_ item: ReadyQueue.Item) -> Bool {
-            leaseRequest.sortKeyLimit.map { ready.sortKey(of: item) > $0 + Limits.offerAge * 2 } ?? false
+            leaseRequest.sortKeyLimit.map { scheduler.ready.sortKey(of: item) > $0 + Limits.offerAge * 2 } ?? false
         }
         func leaseIfReady(_ item: ReadyQueue.Item) -> Bool {
             guard let (index, record) = readyTask(for: item), record.expires.map({ $0 > now }) ?? true,
                 fitsResponse(record),
-                ready.take(item, &wanted)
+                scheduler.ready.take(item, &wanted)
             else { return false }
             leaseTask(record, in: index)
             return true
@@ -63,7 +63,9 @@ extension TaskOwner {
         // cluster-wide turn, regardless of the local turn.
         for preferred in unavailable where assignments.count < leaseRequest.wanted {
             // Between priorities, age decides instead of turns.
-            guard let next = ready.head(like: preferred), next.priority == ready.head(wanted)?.priority else {
+            guard let next = scheduler.ready.head(like: preferred),
+                next.priority == scheduler.ready.head(wanted)?.priority
+            else {
                 continue
             }
             // Another owner may have older tasks with this fairness key.
@@ -71,17 +73,17 @@ extension TaskOwner {
                 _ = leaseIfReady(next)
             }
         }
-        while assignments.count < leaseRequest.wanted, let item = ready.pop(&wanted) {
+        while assignments.count < leaseRequest.wanted, let item = scheduler.ready.pop(&wanted) {
             guard let (index, record) = readyTask(for: item) else { continue }
             if let expires = record.expires, expires <= now {
                 // Put the item back first, so that an expired task does not use up the turn of its queue and fairness
                 // key.
-                ready.putBack(CollectionOfOne(item))
+                scheduler.ready.putBack(CollectionOfOne(item))
                 terminate(record, as: .expired, in: index, timestamp)
                 continue
             }
             guard fitsResponse(record), !exceedsSortKeyLimit(item) else {
-                ready.putBack(CollectionOfOne(item))
+                scheduler.ready.putBack(CollectionOfOne(item))
                 break
             }
             leaseTask(record, in: index)
@@ -92,7 +94,7 @@ extension TaskOwner {
     /// Returns up to `limit` tasks that this node would lease to the worker next, in order, without leasing them.
     public func offers(for leaseRequest: WorkerLeaseRequest, limit: Int, at now: Instant) -> Offers {
         guard !isPaused, limit > 0 else { return Offers() }
-        let items = ready.peek(
+        let items = scheduler.ready.peek(
             limit, FilteredReadyQueue.WorkerFilter(types: Set(leaseRequest.taskTypes), queues: leaseRequest.queues))
         let tasks = items.compactMap { item -> Offer? in
             guard let (_, record) = readyTask(for: item), record.expires.map({ $0 > now }) ?? true else { return nil }
@@ -149,12 +151,12 @@ extension TaskOwner {
             return
         }
         if let old = change.from { removeTimer(at: old, for: attempt.id, in: index) }
-        setTimer(at: change.to, for: attempt.id, in: index)
+        ledgers[index].setTimer(at: change.to, for: attempt.id)
     }
 
     /// Stops tracking a lease without notifying the worker, which needs no notification.
     private mutating func stopTrackingLease(_ id: TaskID, in index: Int) {
-        if let alarm = leases.workers.remove(id) { removeTimer(at: alarm, for: id, in: index) }
+        if let timer = leases.workers.remove(id) { removeTimer(at: timer, for: id, in: index) }
     }
 
     /// Renews the leases that a worker lists, and revokes unlisted leases if the list is complete.
@@ -250,7 +252,7 @@ extension TaskOwner {
     }
 
     /// Returns whether a worker that serves these types may find a ready task.
-    public func mayHaveReadyTasks(_ types: Set<String>) -> Bool { !isPaused && ready.hasStartableTask(types) }
+    public func mayHaveReadyTasks(_ types: Set<String>) -> Bool { !isPaused && scheduler.ready.hasStartableTask(types) }
 
     static let timeoutType = "timeout"
 
@@ -291,7 +293,7 @@ extension TaskOwner {
         guard let index = index(of: attempt.ledger) else { return false }
         ensureRecovered(attempt.id, in: index)
         if let record = ledgers[index].primary.state[attempt.id] {
-            if ledgers[index].recoveryScan != nil, record.spec.workflow != nil { return false }
+            if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return false }
             if let lease = record.lease, lease.token == attempt.token {
                 guard lease.holder == holder else {
                     // Ignore the report, because the lease belongs to a different holder.

@@ -140,28 +140,3 @@ struct TypeGates: Sendable {
         return gate.breakerState.map { .breakerOpen($0) } ?? .typeLimited
     }
 }
-
-extension TaskOwner {
-    /// Applies the type rules of a new view. Types that are not listed have no limits.
-    public mutating func setTypeRules(_ new: [String: TypeRules]) {
-        let running = new.isEmpty ? [:] : runningTasks(of: Set(new.keys))
-        gates.setRules(new, running: running, ready: &ready)
-    }
-
-    private func runningTasks(of types: Set<String>) -> [String: [TaskID: LedgerID]] {
-        var running: [String: [TaskID: LedgerID]] = [:]
-        for ledger in ledgers {
-            for id in ledger.primary.state.leased {
-                guard let type = ledger.primary.state[id]?.spec.type, types.contains(type) else { continue }
-                running[type, default: [:]][id] = ledger.primary.id
-            }
-        }
-        return running
-    }
-
-    /// The breakers that are open or half-open, sorted by type, with the queues in which tasks wait for them.
-    public var openBreakers: [(type: String, state: BreakerState, queues: [String])] {
-        gates.byType.compactMap { type, gate in gate.breakerState.map { (type, $0, ready.queues(of: type)) } }
-            .sorted { $0.type < $1.type }
-    }
-}

@@ -33,7 +33,7 @@ struct RecoveryScan: Sendable {
         self.formerHolderDeadline = formerHolderDeadline
     }
 
-    func awaitsRecoveryScan(_ record: TaskRecord) -> Bool {
+    func awaitsScan(_ record: TaskRecord) -> Bool {
         guard record.id <= end, !recoveredEarly.contains(record.id) else { return false }
         guard let mark = UrgentTaskKey(record) else { return last.map { $0 < record.id } ?? true }
         return !isUrgentDone && urgent.map { $0 < mark } ?? true
@@ -60,84 +60,6 @@ struct RecoveryScan: Sendable {
         guard let record = state.tasks.next(after: last), record.id <= end else { return .end }
         last = record.id
         return !recoveredEarly.contains(record.id) && UrgentTaskKey(record) == nil ? .task(record.id) : .skipped
-    }
-}
-
-extension TaskOwner {
-    /// Whether any ledger has inherited tasks that are not scanned yet.
-    public var isRecovering: Bool { ledgers.contains { $0.recoveryScan != nil } }
-
-    /// Scans up to `tasksPerStep` inherited tasks. Call this in each turn while `isRecovering` is true.
-    public mutating func continueRecoveryScan(at now: Instant) {
-        var remaining = settings.tasksPerStep
-        for index in ledgers.indices {
-            if let last = ledgers[index].recoveryScan?.now { ledgers[index].recoveryScan?.now = max(last, now) }
-            while remaining > 0, ledgers[index].recoveryScan != nil {
-                if case .task(let id) = advanceRecoveryScan(in: index) { recoverTask(id, in: index) }
-                remaining -= 1
-            }
-        }
-    }
-
-    private mutating func advanceRecoveryScan(in index: Int) -> RecoveryScan.Step {
-        // Take the value out to avoid copy-on-write, because `recoveredEarly` may be large.
-        guard var scan = ledgers[index].recoveryScan.take() else { return .end }
-        let found = scan.next(in: ledgers[index].primary.state)
-        if case .end = found { return .end }
-        ledgers[index].recoveryScan = scan
-        return found
-    }
-
-    func awaitsRecoveryScan(_ record: TaskRecord, in index: Int) -> Bool {
-        ledgers[index].recoveryScan?.awaitsRecoveryScan(record) ?? false
-    }
-
-    func awaitsRecoveryScan(_ record: TaskRecord) -> Bool {
-        isRecovering && index(of: record.id).map { awaitsRecoveryScan(record, in: $0) } ?? false
-    }
-
-    /// Recovers an inherited task ahead of the scan. Call this before changing a task.
-    mutating func ensureRecovered(_ id: TaskID, in index: Int) {
-        guard ledgers[index].recoveryScan != nil else { return }
-        if let record = ledgers[index].primary.state[id], awaitsRecoveryScan(record, in: index) {
-            recoverTask(id, in: index)
-        }
-        ledgers[index].recoveryScan?.markRecovered(id)
-    }
-
-    private mutating func recoverTask(_ id: TaskID, in index: Int) {
-        let now = ledgers[index].recoveryScan?.now ?? .zero
-        ledgers[index].primary.repairLaneOrder(of: id)
-        guard let record = ledgers[index].primary.state[id] else { return }
-        indexWorkflowTask(record, in: index)
-        if let holder = record.lastRevokedHolder, let until = ledgers[index].recoveryScan?.formerHolderDeadline(holder),
-            until > now
-        {
-            fenceTask(record, until, in: index)
-        }
-        if !record.status.isFinal, let expires = record.expires {
-            setTimer(at: expires, for: id, in: index)
-        }
-        switch record.status {
-        case .pending:
-            addToReadyQueue(record, in: index)
-        case .scheduled:
-            setTimer(at: record.due ?? now, for: id, in: index)
-        case .processing:
-            guard let lease = record.lease else { return }
-            let attempt = AttemptID(ledger: ledgers[index].primary.id, id: id, token: lease.token)
-            if lease.workerLeaseMilliseconds == nil {
-                leases.unverified[id] = attempt
-            } else {
-                trackWorkerLease(lease, of: attempt, record.spec, at: now)
-            }
-        case .blocked:
-            trackBlockedTask(record, in: index)
-        case .completed, .failed, .cancelled, .expired:
-            ledgers[index].primary.whenCommitted(.ended(id))
-            uncommittedOutcomes.insert(id)
-            retainOutcome(of: record, in: index)
-        }
     }
 }
 

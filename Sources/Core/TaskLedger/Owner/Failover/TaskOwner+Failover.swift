@@ -1,38 +1,5 @@
 public import ApusPrimitives
 
-/// A view's assignment of one ledger to this node as its primary.
-public struct LedgerRole: Hashable, Sendable {
-    public var ledger: LedgerID
-    public var term: Term
-    public var backups: [StoreHolder]
-    /// Whether the ledger was created for this node.
-    public var isHome: Bool
-    /// Whether the ledger keeps its outcomes for their `resultTTL`, within the limits, although it was created for
-    /// another node.
-    public var retainsOutcomes: Bool
-    /// The end of the fencing delay, before which an earlier primary may still start tasks (rule R3). Nil if there is
-    /// no delay.
-    public var fencedUntil: Instant?
-    /// The key shards that belong to the ledger. `moves` lists the shards that will move to another ledger.
-    public var shards: Set<KeyShard>  // Bound: `Limits.keyShards`.
-    public var moves: [ShardMove]
-
-    public init(
-        ledger: LedgerID, term: Term, backups: [StoreHolder], isHome: Bool, retainsOutcomes: Bool = false,
-        fencedUntil: Instant? = nil,
-        shards: Set<KeyShard> = [], moves: [ShardMove] = []
-    ) {
-        self.ledger = ledger
-        self.term = term
-        self.backups = backups
-        self.isHome = isHome
-        self.retainsOutcomes = retainsOutcomes
-        self.fencedUntil = fencedUntil
-        self.shards = shards
-        self.moves = moves
-    }
-}
-
 /// Failover: makes this node the primary of a ledger (rules R1, R2 and R6).
 ///
 /// A view names this node as the primary, in a term above all earlier terms. Then:
@@ -92,10 +59,7 @@ extension TaskOwner {
         }
         for role in roles {
             if let index = index(of: role.ledger) {
-                ledgers[index].primary.install(viewNumber: viewNumber, backups: role.backups)
-                ledgers[index].isHome = role.isHome
-                ledgers[index].retainsOutcomes = role.retainsOutcomes
-                installShards(from: role, in: index)
+                ledgers[index].install(role, viewNumber: viewNumber)
                 shortenFencingDelay(index, to: role.fencedUntil, at: now)
                 continue
             }
@@ -106,21 +70,18 @@ extension TaskOwner {
                 effects.append(.deposed(copy))
                 continue
             }
-            var primary = LedgerPrimary<Action>(
-                copy, term: role.term, viewNumber: viewNumber, tasksPerPart: settings.tasksPerStep)
-            primary.install(viewNumber: viewNumber, backups: role.backups)
             let position = ledgers.firstIndex { $0.primary.id > role.ledger } ?? ledgers.endIndex
-            let fenceEnd = role.fencedUntil.flatMap { $0 > now ? $0 : nil }
             ledgers.insert(
                 OwnedLedger(
-                    primary: primary, isHome: role.isHome, retainsOutcomes: role.retainsOutcomes, fencedUntil: fenceEnd),
+                    copy, role: role, viewNumber: viewNumber, settings: settings, at: now,
+                    formerHolderDeadline: formerHolderDeadline),
                 at: position)
-            if fenceEnd != nil { ready.setFenced(true, role.ledger) }
-            detachedChanges += 1
-            installShards(from: role, in: position)
-            let recovered = startRecoveryScan(position, formerHolderDeadline, at: now)
+            if ledgers[position].fencedUntil != nil { scheduler.ready.setFenced(true, role.ledger) }
+            resultFiles.recordChange()
+            countRunningTasks(in: position)
+            let recovered = ledgers[position].primary.state.unfinishedCount
             if role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
-                recordMissedRange(in: position, at: now, timestamp: timestamp)
+                ledgers[position].recordMissedRange(at: now, timestamp: timestamp)
             }
             if role.term > .first {
                 failovers.append(FailoverRecord(ledger: role.ledger, term: role.term, recovered: recovered))
@@ -131,30 +92,20 @@ extension TaskOwner {
             failovers[failoverIndex].interruptedAttempts = interrupted[failovers[failoverIndex].ledger] ?? 0
         }
         parents.startRescan(at: now)
-        for index in ledgers.indices { advanceHandover(in: index, at: now, into: &effects) }
+        for index in ledgers.indices { ledgers[index].advanceHandover(into: &effects) }
         var replication: [ReplicationEffect] = []
         for index in ledgers.indices { ledgers[index].primary.retryPromotions(into: &replication) }
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
         return failovers
     }
 
-    /// Starts the recovery scan (steps 2 and 4 to 6), and returns the number of unfinished tasks.
-    private mutating func startRecoveryScan(
-        _ index: Int, _ formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant?, at now: Instant
-    ) -> Int {
-        let newest = ledgers[index].primary.state.tasks.newest
-        ledgers[index].inheritedUpTo = newest
-        ledgers[index].recoveryScan = newest.map {
-            RecoveryScan(upTo: $0, at: now, formerHolderDeadline: formerHolderDeadline)
-        }
-        ledgers[index].primary.whenCommitted(.inherited)
-        // Count running tasks against their type limits immediately. Otherwise a task that is scanned early could
-        // exceed a limit.
-        for id in gates.isEmpty ? [] : ledgers[index].primary.state.leased {
+    /// Counts a new ledger's running tasks against their type limits, without waiting for the recovery scan. Otherwise
+    /// a task that is scanned early could exceed a limit.
+    private mutating func countRunningTasks(in index: Int) {
+        for id in scheduler.gates.isEmpty ? [] : ledgers[index].primary.state.leased {
             guard let record = ledgers[index].primary.state[id] else { continue }
-            gates.updateRunning(record, in: ledgers[index].primary.id, ready: &ready)
+            scheduler.updateRunning(record, in: ledgers[index].primary.id)
         }
-        return ledgers[index].primary.state.unfinishedCount
     }
 
     /// Revokes the leases of nodes that are not members (step 3). Runs for every view, so it also handles members that
@@ -188,7 +139,7 @@ extension TaskOwner {
     private mutating func removeLedger(_ ledger: LedgerID, into effects: inout [OwnerEffect]) -> LedgerCopy? {
         guard let index = index(of: ledger) else { return nil }
         var owned = ledgers.remove(at: index)
-        detachedChanges += 1
+        resultFiles.recordChange()
         let entries = owned.primary.takeUnwritten()
         if !entries.isEmpty {
             recordsOfLostLedgers.append(.entries(ledger, .held, entries, committed: owned.primary.committed))
@@ -198,20 +149,81 @@ extension TaskOwner {
             case .accepted(let request): effects.append(.unconfirmed(request: request))
             case .start: slots.endReservation()
             case .ended(let id): uncommittedOutcomes.remove(id)
-            case .resultSettled(let id): handleResultSettled(id)
+            case .resultSettled(let id): resultFiles.markSettled(id)
             case .grant, .settle, .shardsFrozen, .inherited, .markDirty: break
             }
         }
-        removeReadyTasks(of: owned)
+        scheduler.removeTasks(of: owned)
+        leases.revoked = leases.revoked.filter { owned.primary.state[$0.key] == nil }
         if let id = slots.isolatedTask, owned.primary.state.contains(id) { slots.endIsolation(of: id) }
         leases.removeLeases(of: ledger)
-        gates.removeRunningTasks(of: ledger, ready: &ready)
         return owned.primary.copyAfterStepDown
     }
 
     /// Changes the owner's identity to a new generation of its node, which owns no ledger until a view assigns one.
     public mutating func rejoin(as identity: NodeID) {
-        precondition(ledgers.isEmpty, "it has stepped down from all that it owned")
+        precondition(ledgers.isEmpty, "an owner must step down from all its ledgers before it rejoins")
         me = identity
+    }
+
+    // MARK: Recovery scan
+
+    /// Whether any ledger has inherited tasks that are not scanned yet.
+    public var isRecovering: Bool { ledgers.isRecovering }
+
+    /// Scans up to `tasksPerStep` inherited tasks. Call this in each turn while `isRecovering` is true.
+    public mutating func continueRecoveryScan(at now: Instant) {
+        var remaining = settings.tasksPerStep
+        for index in ledgers.indices {
+            ledgers[index].recovery.advanceClock(to: now)
+            while remaining > 0, ledgers[index].recovery.isScanning {
+                if case .task(let id) = ledgers[index].advanceRecoveryScan() { recoverTask(id, in: index) }
+                remaining -= 1
+            }
+        }
+    }
+
+    /// Recovers an inherited task ahead of the scan. Call this before changing a task.
+    mutating func ensureRecovered(_ id: TaskID, in index: Int) {
+        guard ledgers[index].recovery.isScanning else { return }
+        if let record = ledgers[index].primary.state[id], ledgers[index].recovery.awaitsScan(record) {
+            recoverTask(id, in: index)
+        }
+        ledgers[index].recovery.markRecovered(id)
+    }
+
+    private mutating func recoverTask(_ id: TaskID, in index: Int) {
+        let now = ledgers[index].recovery.scanTime
+        ledgers[index].primary.repairLaneOrder(of: id)
+        guard let record = ledgers[index].primary.state[id] else { return }
+        indexWorkflowTask(record, in: index)
+        if let holder = record.lastRevokedHolder, let until = ledgers[index].recovery.formerHolderDeadline(of: holder),
+            until > now
+        {
+            fenceTask(record, until, in: index)
+        }
+        if !record.status.isFinal, let expires = record.expires {
+            ledgers[index].setTimer(at: expires, for: id)
+        }
+        switch record.status {
+        case .pending:
+            addToReadyQueue(record, in: index)
+        case .scheduled:
+            ledgers[index].setTimer(at: record.due ?? now, for: id)
+        case .processing:
+            guard let lease = record.lease else { return }
+            let attempt = AttemptID(ledger: ledgers[index].primary.id, id: id, token: lease.token)
+            if lease.workerLeaseMilliseconds == nil {
+                leases.unverified[id] = attempt
+            } else {
+                trackWorkerLease(lease, of: attempt, record.spec, at: now)
+            }
+        case .blocked:
+            trackBlockedTask(record, in: index)
+        case .completed, .failed, .cancelled, .expired:
+            ledgers[index].primary.whenCommitted(.ended(id))
+            uncommittedOutcomes.insert(id)
+            ledgers[index].retention.addOutcome(of: record)
+        }
     }
 }

@@ -18,18 +18,6 @@ public import ApusPrimitives
 ///
 /// The view determines the length of the delay (`LedgerRole.fencedUntil`).
 extension TaskOwner {
-    /// Queues an action until all current entries are committed. An action that clients or the registry can observe
-    /// also waits for the end of the fencing delay. Inherited state is not withheld, because it may already have been
-    /// visible.
-    mutating func deferUntilVisible(_ action: Action, in index: Int) {
-        switch action {
-        case .ended, .accepted, .markDirty:
-            guard ledgers[index].fencedUntil == nil else { return ledgers[index].withheldActions.append(action) }
-        case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited: break
-        }
-        ledgers[index].primary.whenCommitted(action)
-    }
-
     /// Returns whether a pending task has to wait for the end of a fencing delay.
     func isFenced(_ id: TaskID, in index: Int) -> Bool {
         ledgers[index].fencedUntil != nil || leases.revoked[id] != nil
@@ -38,7 +26,7 @@ extension TaskOwner {
     /// Adds a task that has become pending to the ready queue, unless its revoked lease still fences it.
     mutating func addToReadyQueue(_ record: TaskRecord, in index: Int) {
         guard leases.revoked[record.id] == nil else { return }
-        ready.insert(readyItem(for: record, in: ledgers[index].primary.id))
+        scheduler.ready.insert(readyItem(for: record, in: ledgers[index].primary.id))
         adjustReadyCount(1, of: record.spec.queue, in: index)
     }
 
@@ -47,16 +35,9 @@ extension TaskOwner {
         if leases.revoked[record.id] == nil { adjustReadyCount(-1, of: record.spec.queue, in: index) }
     }
 
-    /// Removes the ready and fenced tasks of a ledger that this node no longer owns.
-    mutating func removeReadyTasks(of owned: OwnedLedger) {
-        if owned.fencedUntil == nil {
-            for (queue, count) in owned.readyCountByQueue.sorted(by: { $0.key < $1.key }) {
-                adjustReadyCount(-count, of: queue)
-            }
-        }
-        leases.revoked = leases.revoked.filter { owned.primary.state[$0.key] == nil }
-        let ledger = owned.primary.id
-        ready.removeAll(of: ledger)
+    private mutating func adjustReadyCount(_ change: Int, of queue: String, in index: Int) {
+        ledgers[index].adjustReadyCount(change, of: queue)
+        if ledgers[index].fencedUntil == nil { scheduler.adjustReadyCount(change, of: queue) }
     }
 
     /// Revokes a lease, and fences the task because its holder may still start it up to `until`.
@@ -76,7 +57,7 @@ extension TaskOwner {
     mutating func fenceTask(_ record: TaskRecord, _ until: Instant, in index: Int) {
         let former = leases.revoked.updateValue(until, forKey: record.id)
         if let former, former != until { removeTimer(at: former, for: record.id, in: index) }
-        setTimer(at: until, for: record.id, in: index)
+        ledgers[index].setTimer(at: until, for: record.id)
     }
 
     /// Shortens fencing delays that are now known to end earlier than a view specified.
@@ -88,8 +69,7 @@ extension TaskOwner {
 
     /// Shortens one ledger's fencing delay. Never starts or extends a delay.
     mutating func shortenFencingDelay(_ index: Int, to until: Instant?, at now: Instant) {
-        guard let old = ledgers[index].fencedUntil else { return }
-        ledgers[index].fencedUntil = min(old, until ?? now)
+        ledgers[index].shortenFencingDelay(to: until ?? now)
         endFencingDelayIfElapsed(index, at: now)
     }
 
@@ -101,14 +81,8 @@ extension TaskOwner {
     }
 
     private mutating func endFencingDelayIfElapsed(_ index: Int, at now: Instant) {
-        guard let until = ledgers[index].fencedUntil, until <= now else { return }
-        ledgers[index].fencedUntil = nil
-        ready.setFenced(false, ledgers[index].primary.id)
-        for (queue, count) in ledgers[index].readyCountByQueue.sorted(by: { $0.key < $1.key }) {
-            adjustReadyCount(count, of: queue)
-        }
-        for action in ledgers[index].withheldActions { ledgers[index].primary.whenCommitted(action) }
-        ledgers[index].withheldActions = []
+        guard ledgers[index].endFencingDelayIfElapsed(at: now) else { return }
+        scheduler.endFencingDelay(of: ledgers[index].primary.id, readyCounts: ledgers[index].readyCountByQueue)
     }
 
     /// The number of this node's pending tasks that are in a fencing delay.

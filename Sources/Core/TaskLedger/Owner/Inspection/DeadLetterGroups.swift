@@ -110,7 +110,7 @@ public struct DeadLetterGroupScan: Sendable {
     public init() {}
 }
 
-extension TaskOwner {
+extension LedgerInspector {
     /// Performs one step of the scan. Call this until `scan.isComplete`.
     public func groupDeadLetters(_ scan: inout DeadLetterGroupScan, where matches: (TaskRecord) -> Bool) {
         var (cursor, groups) = (scan.cursor, scan.groups)

@@ -6,7 +6,7 @@ public import ApusPrimitives
 /// twice.
 struct DeadLetterCursor: Sendable {
     fileprivate var ledger: LedgerID?
-    fileprivate var last: TaskOwner.DeadLetter?
+    fileprivate var last: DeadLetterKey?
 }
 
 /// The state of a search for the newest matching dead letters, which takes several steps.
@@ -43,7 +43,7 @@ public struct DeadLetterSearch: Sendable {
     }
 }
 
-extension TaskOwner {
+extension LedgerInspector {
     /// Performs one step of the search, and returns whether the search is complete.
     public func search(_ search: inout DeadLetterSearch, where matches: (TaskRecord) -> Bool) -> Bool {
         var cursor = search.cursor
@@ -56,12 +56,12 @@ extension TaskOwner {
         var remaining = min(settings.tasksPerStep, Limits.deadLettersPerStep)
         for owned in ledgers where cursor.ledger.map({ $0 <= owned.primary.id }) ?? true {
             if cursor.ledger != owned.primary.id { cursor = DeadLetterCursor(ledger: owned.primary.id) }
-            while let next = owned.deadLetters.position(before: cursor.last) {
+            while let next = owned.retention.deadLetters.position(before: cursor.last) {
                 guard remaining > 0 else { return false }
                 remaining -= 1
-                let deadLetter = owned.deadLetters[next]
+                let deadLetter = owned.retention.deadLetters[next]
                 cursor.last = deadLetter
-                if let record = owned.primary.state[deadLetter.id], isVisible(record) { visit(record) }
+                if let record = owned.primary.state[deadLetter.id], isOutcomeVisible(record) { visit(record) }
             }
         }
         return true

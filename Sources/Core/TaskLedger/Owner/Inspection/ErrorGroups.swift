@@ -106,7 +106,7 @@ public struct ErrorGroupScan: Sendable {
     public init() {}
 }
 
-extension TaskOwner {
+extension LedgerInspector {
     /// Performs one step of the scan, and returns whether the scan is complete.
     public func groupErrors(_ scan: inout ErrorGroupScan, where matches: (TaskRecord) -> Bool) -> Bool {
         func add(_ record: TaskRecord, to groups: inout ErrorGroups) {

@@ -37,7 +37,7 @@ public struct StalledKeyScan: Sendable {
     public init() {}
 }
 
-extension TaskOwner {
+extension LedgerInspector {
     /// Performs one step of the scan, and returns whether the scan is complete.
     public func findStalledKeys(_ scan: inout StalledKeyScan, at now: Instant, timestamp: Timestamp) -> Bool {
         var examined = 0

@@ -13,13 +13,13 @@ extension TaskOwner {
 
     /// Returns how long the queue's oldest ready task has been waiting, or nil if the queue has no ready task.
     public func oldestAge(of queue: String, at now: Instant) -> Duration? {
-        readyCountByQueue[queue] == nil ? nil : ready.oldest(of: queue).map { max(.zero, now - $0) }
+        scheduler.readyCountByQueue[queue] == nil ? nil : scheduler.ready.oldest(of: queue).map { max(.zero, now - $0) }
     }
 
     /// Returns how long the oldest ready task of any queue has been waiting. Includes queues that are at a limit, but
     /// not paused queues, whose tasks wait on purpose.
     public func longestWait(at now: Instant) -> Duration {
-        readyCountByQueue.keys.prefix(Limits.meteredQueues).filter { !limits.isPaused($0) }
+        scheduler.readyCountByQueue.keys.prefix(Limits.meteredQueues).filter { !scheduler.limits.isPaused($0) }
             .compactMap { oldestAge(of: $0, at: now) }.max() ?? .zero
     }
 
@@ -34,12 +34,14 @@ extension TaskOwner {
                 running[queue, default: 0] += counts[Int(TaskStatus.processing.rawValue)]
             }
         }
-        for queue in readyCountByQueue.keys.prefix(Limits.meteredQueues) where running[queue] == nil {
+        for queue in scheduler.readyCountByQueue.keys.prefix(Limits.meteredQueues) where running[queue] == nil {
             running[queue] = 0
         }
-        let queues = running.filter { $0.value > 0 || readyCountByQueue[$0.key] != nil }.map { name, running in
+        let queues = running.filter { $0.value > 0 || scheduler.readyCountByQueue[$0.key] != nil }.map {
+            name, running in
             NodeLiveStats.Queue(
-                name: name, ready: UInt64(max(0, readyCountByQueue[name] ?? 0)), running: UInt64(max(0, running)),
+                name: name, ready: UInt64(max(0, scheduler.readyCountByQueue[name] ?? 0)),
+                running: UInt64(max(0, running)),
                 oldestAge: oldestAge(of: name, at: now))
         }
         return Array(

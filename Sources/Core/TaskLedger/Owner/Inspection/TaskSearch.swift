@@ -68,7 +68,7 @@ public struct TaskSearch: Sendable {
     }
 }
 
-extension TaskOwner {
+extension LedgerInspector {
     /// Performs one step of the search, and returns whether the search is complete.
     ///
     /// - Parameter select: Returns the record to include in the results, or nil if the task does not match.

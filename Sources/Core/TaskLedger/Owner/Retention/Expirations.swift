@@ -1,4 +1,4 @@
-public import ApusPrimitives
+import ApusPrimitives
 
 /// The finished tasks of one ledger, ordered by the expiry of their `resultTTL`. Dead letters have their own lifetime.
 ///
@@ -26,43 +26,5 @@ struct Expirations: Sendable {
 
     mutating func popDue(by time: Timestamp) -> TaskID? {
         hasDue(by: time) ? released.popLast() ?? entries.popFirst()?.id : nil
-    }
-}
-
-extension TaskOwner {
-    /// Evicts up to `tasksPerStep` outcomes per ledger whose `resultTTL` has expired. Call this periodically.
-    public mutating func evictExpiredOutcomes(wallClock: Timestamp) {
-        for index in ledgers.indices where ledgers[index].recoveryScan == nil {
-            var remaining = settings.tasksPerStep
-            var postponed: [TaskID] = []
-            defer { for id in postponed { ledgers[index].expirations.add(id, at: wallClock) } }
-            while remaining > 0, let id = ledgers[index].expirations.popDue(by: wallClock) {
-                remaining -= 1
-                // A postponed task may have been retried or evicted in the meantime.
-                guard let record = ledgers[index].primary.state[id], let end = record.retainedUntil, end <= wallClock
-                else { continue }
-                if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.contains(root) {
-                    ledgers[index].expirations.add(id, after: root)
-                } else if !isVisible(record) || record.hasPendingCallback || parents.isAwaited(id) {
-                    postponed.append(id)
-                } else {
-                    evict(record, in: index)
-                }
-            }
-        }
-    }
-
-    /// Returns whether `evictExpiredOutcomes` has work to do at `time`.
-    public func hasExpiredOutcomes(by time: Timestamp) -> Bool {
-        ledgers.indices.contains { ledgers[$0].expirations.hasDue(by: time) }
-    }
-
-    /// Returns whether a completed step is stored only because other steps of its workflow have a longer `resultTTL`.
-    /// The step's own lifetime counts from the end of the workflow.
-    public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
-        guard step.status == .completed, let part = step.spec.workflow, part.isStep,
-            let end = find(part.workflow, { $0.finishedAt })?.value
-        else { return false }
-        return end + .milliseconds(Int64(clamping: step.spec.resultTTL)) <= wallClock
     }
 }

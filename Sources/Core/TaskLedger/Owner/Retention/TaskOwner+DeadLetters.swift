@@ -11,45 +11,16 @@ public import ApusPrimitives
 ///
 /// A ledger that has failed over does not drain while it has dead letters.
 extension TaskOwner {
-    /// An index entry that orders dead letters by the time of their failure.
-    struct DeadLetter: Ordered, Comparable {
-        var failedAt: Timestamp
-        var id: TaskID
-
-        init(_ record: TaskRecord) {
-            failedAt = record.finishedAt ?? record.id.createdAt
-            id = record.id
-        }
-
-        var key: DeadLetter { self }
-        static func < (a: DeadLetter, b: DeadLetter) -> Bool { (a.failedAt, a.id) < (b.failedAt, b.id) }
-    }
-
-    public struct DeadLetterSummary: Sendable, Hashable {
-        public var count: Int
-        public var cost: Int
-        /// When the oldest dead letter failed.
-        public var oldest: Timestamp?
-        /// The number of dead letters evicted because of the limits since the process started.
-        public var dropped: UInt64
-    }
-
-    public var deadLetterSummary: DeadLetterSummary {
-        let oldest = ledgers.compactMap(\.deadLetters.first?.failedAt).min()
-        return DeadLetterSummary(
-            count: ledgers.reduce(0) { $0 + $1.primary.state.deadLetterCount },
-            cost: ledgers.reduce(0) { $0 + $1.primary.state.deadLetterCost }, oldest: oldest,
-            dropped: counters.deadLettersEvicted)
-    }
-
     /// Evicts up to `tasksPerStep` dead letters per ledger that exceed the limits. Call this periodically.
     public mutating func evictExcessDeadLetters(wallClock: Timestamp) {
         for index in ledgers.indices {
             var remaining = settings.tasksPerStep
-            while remaining > 0, let deadLetter = ledgers[index].evictableDeadLetters.first {
+            while remaining > 0, let deadLetter = ledgers[index].retention.oldestEvictableDeadLetter {
                 let age = wallClock.milliseconds - deadLetter.failedAt.milliseconds
                 // A dead letter whose webhook delivery does not exist yet is evicted by a later call.
-                guard exceedsDeadLetterLimits(index) || age > settings.retention.deadLetterMilliseconds,
+                guard
+                    ledgers[index].exceedsDeadLetterLimits(settings.retention)
+                        || age > settings.retention.deadLetterMilliseconds,
                     let record = ledgers[index].primary.state[deadLetter.id], isVisible(record),
                     !record.hasPendingCallback
                 else { break }
@@ -58,19 +29,6 @@ extension TaskOwner {
                 meters.counters.deadLettersEvicted += 1
             }
         }
-    }
-
-    /// Returns whether a ledger has too many dead letters or bytes. Dead letters retained for workflows are excluded,
-    /// because one large step group would otherwise displace all others.
-    private func exceedsDeadLetterLimits(_ index: Int) -> Bool {
-        let count = ledgers[index].primary.state.deadLetterCount
-        let retainedCount =
-            ledgers[index].deadLetters.count - ledgers[index].evictableDeadLetters.count
-            - ledgers[index].unwrittenDeadLetters.count
-        guard count > retainedCount else { return false }
-        let cost = ledgers[index].primary.state.deadLetterCost
-        return count - retainedCount > settings.retention.deadLetters
-            || cost - cost / count * retainedCount > settings.retention.deadLetterBytes
     }
 
     /// The progress of a bulk retry or purge of dead letters.
@@ -87,10 +45,10 @@ extension TaskOwner {
         fileprivate var ledger: LedgerID?
         /// The workflows that this bulk change has retried through one of their steps.
         fileprivate var workflows: Set<TaskID> = []  // Bound: one entry per dead letter.
-        fileprivate var last: DeadLetter?
+        fileprivate var last: DeadLetterKey?
         /// The ledger's newest dead letter when the scan reached the ledger, so that tasks that fail again are not
         /// retried twice.
-        fileprivate var end: DeadLetter?
+        fileprivate var end: DeadLetterKey?
 
         /// Whether the filter reads error messages, which may be long.
         fileprivate let readsErrors: Bool
@@ -123,13 +81,13 @@ extension TaskOwner {
             if progress.ledger != ledgers[index].primary.id {
                 progress.ledger = ledgers[index].primary.id
                 progress.last = nil
-                progress.end = ledgers[index].deadLetters.last
+                progress.end = ledgers[index].retention.deadLetters.last
             }
             let before = progress.done
             while remaining > 0, let end = progress.end,
-                let position = ledgers[index].deadLetters.position(after: progress.last)
+                let position = ledgers[index].retention.deadLetters.position(after: progress.last)
             {
-                let deadLetter = ledgers[index].deadLetters[position]
+                let deadLetter = ledgers[index].retention.deadLetters[position]
                 guard deadLetter <= end else { break }
                 remaining -= 1
                 progress.last = deadLetter
@@ -150,7 +108,7 @@ extension TaskOwner {
                     remaining -= min(remaining, ledgers[index].workflows[root]?.members.count ?? 0)
                 }
             }
-            if progress.done > before { deferUntilVisible(.accepted(request: request()), in: index) }
+            if progress.done > before { ledgers[index].deferUntilVisible(.accepted(request: request())) }
             guard remaining > 0 else { return }
         }
         progress.isComplete = true
@@ -158,7 +116,7 @@ extension TaskOwner {
 
     mutating func purge(_ record: TaskRecord, in index: Int) -> TaskChangeDecision {
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
-        if record.spec.isWorkflow || isRetainedByWorkflow(record, in: index) { return .inWorkflow }
+        if record.spec.isWorkflow || ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
         guard record.status.isFinal else { return .notEnded }
         guard record.isDeadLetter else { return .notDeadLetter }
         evict(record, in: index)

@@ -24,16 +24,7 @@ public struct Retention: Sendable, Hashable {
 
 /// Evicts finished tasks, so that a ledger does not grow without bound.
 ///
-/// | Outcome | List | Evicted |
-/// | --- | --- | --- |
-/// | not in the registry yet | `unwritten` | last, when over the limits: a long registry outage loses results instead of using the capacity for tasks |
-/// | needed by a workflow | `retainedSteps` | not before the workflow's outcome is stored, nor while the workflow can be retried |
-/// | a signal or a file | none | only when its `resultTTL` expires |
-/// | no longer needed | `evictable`, or `evictableDeadLetters` | oldest first, when over the limits |
-///
-/// Outcomes that must stay therefore never block the eviction of others. Evictable outcomes with result files are also
-/// listed in `evictableFiles`, because file storage has its own limit (`FileQuota`). Without a registry, every outcome
-/// counts as stored immediately.
+/// `RetentionIndex` describes the order of eviction.
 ///
 /// `TaskOwner+DeadLetters.swift` has the limits for dead letters. Every other outcome is evicted at the latest when its
 /// `resultTTL` expires (see `Expirations`).
@@ -49,32 +40,6 @@ extension TaskOwner {
         }
     }
 
-    /// The finished tasks that this node keeps, excluding dead letters, and the number that it had to evict early.
-    public struct OutcomeSummary: Sendable, Hashable {
-        public var count: Int
-        public var cost: Int
-        /// Outcomes evicted before their `result_ttl` and not stored in the registry. Counted since the process
-        /// started.
-        public var evictedEarly: UInt64
-    }
-
-    public var outcomeSummary: OutcomeSummary {
-        OutcomeSummary(
-            count: ledgers.reduce(0) { $0 + $1.primary.state.outcomeCount },
-            cost: ledgers.reduce(0) { $0 + $1.primary.state.outcomeCost }, evictedEarly: counters.outcomesEvictedEarly)
-    }
-
-    /// Adds a newly finished task to the retention lists, as an outcome that the registry does not have yet.
-    mutating func retainOutcome(of record: TaskRecord, in index: Int) {
-        if record.isDeadLetter {
-            ledgers[index].deadLetters.insert(DeadLetter(record))
-            ledgers[index].unwrittenDeadLetters.insert(record.id)
-        } else {
-            ledgers[index].unwritten.insert(record.id)
-        }
-        if let time = record.retainedUntil { ledgers[index].expirations.add(record.id, at: time) }
-    }
-
     /// Records that the registry has stored a task's outcome, which makes the task evictable unless a workflow needs
     /// it.
     ///
@@ -83,91 +48,20 @@ extension TaskOwner {
     ///
     /// - Parameter token: The token of the stored outcome. The task may have a later outcome by now.
     public mutating func handleOutcomeStored(_ id: TaskID, under token: FencingToken) {
-        guard let (index, record) = find(id, { $0 }), record.status.isFinal, record.resultToken == token
-        else { return }
-        if record.spec.isWorkflow {
-            ledgers[index].storedWorkflows.insert(id)
-            if record.stepCount == 0 {
-                releaseRetainedSteps(of: id, in: index)
-            } else if ledgers[index].unwritten.remove(id) {
-                ledgers[index].retryableWorkflows.add(record)
-                return evictExcessOutcomes(in: index)
-            }
+        guard let (index, record) = ledgers.find(id, { $0 }), record.status.isFinal, record.resultToken == token else {
+            return
         }
-        let wasUnwritten =
-            record.isDeadLetter
-            ? ledgers[index].unwrittenDeadLetters.remove(id) != nil : ledgers[index].unwritten.remove(id)
-        guard wasUnwritten else { return }
-        if let workflow = record.spec.workflow?.workflow,
-            isRetainedByWorkflow(record, in: index) || isRetainedForRetry(workflow, in: index)
-        {
-            ledgers[index].retainedSteps[workflow, default: SortedChunks()].insertIfAbsent(id)
-        } else {
-            markEvictable(record, in: index)
-        }
-        evictExcessOutcomes(in: index)
+        if ledgers[index].markOutcomeStored(record) { evictExcessOutcomes(in: index) }
     }
 
-    /// Adds a record that is no longer needed to the eviction lists. Signals and files are not added.
-    mutating func markEvictable(_ record: TaskRecord, in index: Int) {
-        guard !record.isStoredValue else { return }
-        guard !record.isDeadLetter else { return ledgers[index].evictableDeadLetters.insert(DeadLetter(record)) }
-        ledgers[index].evictable.append(record.id)
-        if record.result?.detached != nil { ledgers[index].evictableFiles.insert(record.id) }
-    }
-
-    /// Makes the retained steps of a workflow evictable, once the workflow no longer needs them.
-    mutating func releaseRetainedSteps(of root: TaskID, in index: Int) {
-        guard let steps = ledgers[index].retainedSteps.removeValue(forKey: root) else { return }
-        ledgers[index].releasedSteps.append(steps)
-        processReleasedSteps(in: index)
-    }
-
-    /// Makes a batch of released steps evictable. One batch covers all tasks of a workflow without groups.
-    private mutating func processReleasedSteps(in index: Int) {
-        var remaining = 2 * Limits.workflowTasks + WorkflowPlan.Occasion.allCases.count
-        while remaining > 0, let last = ledgers[index].releasedSteps.indices.last {
-            remaining -= 1
-            let id = ledgers[index].releasedSteps[last].popFirst()
-            if ledgers[index].releasedSteps[last].isEmpty { ledgers[index].releasedSteps.removeLast() }
-            if let record = id.flatMap({ ledgers[index].primary.state[$0] }), record.status.isFinal {
-                markEvictable(record, in: index)
-            }
-        }
-    }
-
-    /// Evicts a finished task immediately. If its ID remains in `evictable`, a later eviction pass skips it.
+    /// Evicts a finished task immediately. If it is still listed as evictable, a later eviction pass skips it.
     mutating func evict(_ record: TaskRecord, in index: Int) {
-        stopRetaining(record, in: index)
+        ledgers[index].retention.remove(record)
         self.record(.evicted(record.id), in: index)
     }
 
-    /// Removes a finished task from all retention lists except `evictable`, which is slow to search.
-    ///
-    /// - Returns: False if the task may be in `evictable`.
-    @discardableResult
-    mutating func stopRetaining(_ record: TaskRecord, in index: Int) -> Bool {
-        let wasRetainedForWorkflow =
-            record.spec.workflow.map { removeRetainedStep(record.id, of: $0.workflow, in: index) } ?? false
-        guard record.isDeadLetter else { return wasRetainedForWorkflow || ledgers[index].unwritten.remove(record.id) }
-        ledgers[index].deadLetters.remove(DeadLetter(record))
-        ledgers[index].evictableDeadLetters.remove(DeadLetter(record))
-        ledgers[index].unwrittenDeadLetters.remove(record.id)
-        return true
-    }
-
-    /// Removes a task from the lists of tasks retained for a workflow, and returns whether it was listed.
-    private mutating func removeRetainedStep(_ id: TaskID, of root: TaskID, in index: Int) -> Bool {
-        guard id != root else { return ledgers[index].retryableWorkflows.remove(id) }
-        if ledgers[index].retainedSteps[root]?.remove(id) == true { return true }
-        for position in ledgers[index].releasedSteps.indices where ledgers[index].releasedSteps[position].remove(id) {
-            return true
-        }
-        return false
-    }
-
+    /// Evicts up to `tasksPerStep` outcomes that exceed the limits on their number, bytes or files.
     mutating func evictExcessOutcomes(in index: Int) {
-        if !ledgers[index].releasedSteps.isEmpty { processReleasedSteps(in: index) }
         let isHome = ledgers[index].isHome
         let retention = settings.retention
         let limit =
@@ -178,67 +72,51 @@ extension TaskOwner {
             settings.hasRegistry && !isHome ? retention.outcomeBytes / Limits.rememberedLedgers : retention.outcomeBytes
         var held: [TaskID] = []
         var remaining = settings.tasksPerStep
-        let retryableTaskCount = ledgers[index].retryableWorkflows.tasks
-        // When over the byte limit, failed workflows keep no more tasks than there are other evictable outcomes.
-        while remaining > 0, let oldest = ledgers[index].retryableWorkflows.oldest,
-            ledgers[index].retryableWorkflows.tasks > retention.retryableWorkflowTasks
-                || ledgers[index].primary.state.outcomeCost > retention.outcomeBytes
-                    && ledgers[index].retryableWorkflows.tasks > ledgers[index].evictable.count
-                    && ledgers[index].releasedSteps.isEmpty
-        {
-            remaining -= 1
-            stopRetainingForRetry(oldest, in: index)
-        }
+        let retryableTaskCount = ledgers[index].retention.retryableTaskCount
+        ledgers[index].releaseExcessWorkflows(limits: retention, budget: &remaining)
         while remaining > 0,
-            ledgers[index].evictable.count + held.count > limit || ledgers[index].primary.state.outcomeCost > bytes,
-            let oldest = ledgers[index].evictable.popFirst()
+            ledgers[index].retention.evictableCount + held.count > limit
+                || ledgers[index].primary.state.outcomeCost > bytes,
+            let oldest = ledgers[index].retention.popOldestEvictable()
         {
             remaining -= 1
             if !evictIfPossible(oldest, in: index) { held.append(oldest) }
         }
-        ledgers[index].evictable.prepend(contentsOf: held)
-        let hasMoreToRelease = retryableTaskCount > 0 || !ledgers[index].releasedSteps.isEmpty
+        ledgers[index].retention.putBackEvictable(held)
+        let hasMoreToRelease = retryableTaskCount > 0 || ledgers[index].retention.hasReleasedSteps
         // Stop at a task whose webhook delivery does not exist yet. A later pass evicts it.
-        while remaining > 0, let oldest = ledgers[index].evictableFiles.first, exceedsFileQuota,
+        while remaining > 0, let oldest = ledgers[index].retention.oldestEvictableFile, exceedsFileQuota,
             evictIfPossible(oldest, in: index)
         {
             remaining -= 1
         }
         while remaining > 0,
-            ledgers[index].unwritten.count > retention.unwrittenOutcomes
+            ledgers[index].retention.unwrittenCountWithoutDeadLetters > retention.unwrittenOutcomes
                 || ledgers[index].primary.state.outcomeCost > retention.outcomeBytes && !hasMoreToRelease,
-            let position = ledgers[index].unwritten.position(after: ledgers[index].unwrittenCursor)
+            let oldest = ledgers[index].retention.nextUnwritten
         {
             remaining -= 1
-            let oldest = ledgers[index].unwritten[position]
             let isRetained = ledgers[index].primary.state.tasks.withRecord(oldest) {
-                $0.isStoredValue || mustRetain($0, in: index)
+                $0.isStoredValue || ledgers[index].mustRetain($0)
             }
             if isRetained == true || uncommittedOutcomes.contains(oldest) {
-                ledgers[index].unwrittenCursor = oldest
+                ledgers[index].retention.skipUnwritten(oldest)
             } else {
-                ledgers[index].unwritten.remove(at: position)
+                ledgers[index].retention.dropUnwritten(oldest)
                 meters.counters.outcomesEvictedEarly += 1
                 record(.evicted(oldest), in: index)
             }
         }
     }
 
-    /// Resets the cursor at the end of `unwritten`, so that the next pass reconsiders the outcomes that had to stay.
-    mutating func resetUnwrittenCursor(in index: Int) {
-        if ledgers[index].unwritten.position(after: ledgers[index].unwrittenCursor) == nil {
-            ledgers[index].unwrittenCursor = nil
-        }
-    }
-
     /// Evicts a task, and returns false if the task must stay for now.
     private mutating func evictIfPossible(_ id: TaskID, in index: Int) -> Bool {
         let found = ledgers[index].primary.state.tasks.withRecord(id) {
-            (isOutcome: $0.status.isFinal && !$0.isDeadLetter, isHeld: mustRetain($0, in: index))
+            (isOutcome: $0.status.isFinal && !$0.isDeadLetter, isHeld: ledgers[index].mustRetain($0))
         }
         // The task may have been evicted for another reason, or retried.
         guard let found, found.isOutcome else {
-            ledgers[index].evictableFiles.remove(id)
+            ledgers[index].retention.removeFile(id)
             return true
         }
         if found.isHeld { return false }
@@ -246,6 +124,60 @@ extension TaskOwner {
         self.record(.evicted(id), in: index)
         return true
     }
+
+    /// Schedules all retained outcomes to be written again, after the registry has lost its data.
+    public mutating func rewriteOutcomes() {
+        for index in ledgers.indices { ledgers[index].rewriteOutcomes() }
+    }
+
+    // MARK: Expiry
+
+    /// Evicts up to `tasksPerStep` outcomes per ledger whose `resultTTL` has expired. Call this periodically.
+    public mutating func evictExpiredOutcomes(wallClock: Timestamp) {
+        for index in ledgers.indices where !ledgers[index].recovery.isScanning {
+            var remaining = settings.tasksPerStep
+            var postponed: [TaskID] = []
+            defer { for id in postponed { ledgers[index].retention.expirations.add(id, at: wallClock) } }
+            while remaining > 0, let id = ledgers[index].retention.expirations.popDue(by: wallClock) {
+                remaining -= 1
+                // A postponed task may have been retried or evicted in the meantime.
+                guard let record = ledgers[index].primary.state[id], let end = record.retainedUntil, end <= wallClock
+                else { continue }
+                if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.contains(root) {
+                    ledgers[index].retention.expirations.add(id, after: root)
+                } else if !isVisible(record) || record.hasPendingCallback || parents.isAwaited(id) {
+                    postponed.append(id)
+                } else {
+                    evict(record, in: index)
+                }
+            }
+        }
+    }
+
+    /// Returns whether `evictExpiredOutcomes` has work to do at `time`.
+    public func hasExpiredOutcomes(by time: Timestamp) -> Bool {
+        ledgers.indices.contains { ledgers[$0].retention.expirations.hasDue(by: time) }
+    }
+
+    /// Returns whether a completed step is stored only because other steps of its workflow have a longer `resultTTL`.
+    /// The step's own lifetime counts from the end of the workflow.
+    public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
+        guard step.status == .completed, let part = step.spec.workflow, part.isStep,
+            let end = ledgers.find(part.workflow, { $0.finishedAt })?.value
+        else { return false }
+        return end + .milliseconds(Int64(clamping: step.spec.resultTTL)) <= wallClock
+    }
+
+    // MARK: Result files
+
+    /// This node's share of the storage for result files.
+    public var fileQuota: FileQuota {
+        get { resultFiles.quota }
+        set { resultFiles.quota = newValue }
+    }
+
+    /// A counter that increases whenever the detached results of this node's tasks, or their holders, may have changed.
+    public var detachedChanges: Int { resultFiles.changeCount }
 
     private var exceedsFileQuota: Bool {
         let fileUsage = fileUsage
@@ -259,30 +191,25 @@ extension TaskOwner {
             bytes: ledgers.reduce(0) { $0 + $1.primary.state.fileBytes })
     }
 
-    /// Schedules all retained outcomes to be written again, after the registry has lost its data.
-    public mutating func rewriteOutcomes() {
-        for index in ledgers.indices {
-            let retained =
-                ledgers[index].retainedSteps.sorted { $0.key < $1.key }.flatMap(\.value)
-                + ledgers[index].releasedSteps.joined() + ledgers[index].retryableWorkflows.takeAll()
-            let all = ledgers[index].evictable + ledgers[index].evictableDeadLetters.map(\.id) + retained
-            ledgers[index].evictable = []
-            ledgers[index].evictableFiles = SortedChunks()
-            ledgers[index].evictableDeadLetters = SortedChunks()
-            ledgers[index].retainedSteps = [:]
-            ledgers[index].releasedSteps = []
-            for id in all {
-                guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
-                if record.isDeadLetter {
-                    ledgers[index].unwrittenDeadLetters.insert(id)
-                } else {
-                    ledgers[index].unwritten.insert(id)
-                }
-                ledgers[index].primary.whenCommitted(.ended(id))
-            }
-        }
+    /// Records a result's new holders, after some former holders have left or lost their disks.
+    public mutating func updateResultHolders(_ id: ResultID, to holders: [StoreHolder]) {
+        guard !holders.isEmpty, let index = index(of: id.task),
+            let (known, detached) = ledgers[index].primary.state[id.task]?.detachedResult, known == id,
+            detached.holders != holders
+        else { return }
+        record(.resultMoved(id.task, id.token, to: Array(holders.prefix(Limits.copies))), in: index)
     }
 
+    /// Returns whether `holder` must keep a result that it stores.
+    public func resultNeed(of id: ResultID, by holder: StoreHolder) -> ResultNeed {
+        guard resultFiles.isSettled(id.task), ledgers.allSatisfy(\.recovery.areInheritedEntriesCommitted) else {
+            return .needed
+        }
+        if let record = task(id.task) {
+            return record.resultNeed(of: id.token, by: holder, isSettled: isVisible(record))
+        }
+        return hasEvicted(id.task) ? .obsolete : .unknown
+    }
 }
 
 extension Limits {

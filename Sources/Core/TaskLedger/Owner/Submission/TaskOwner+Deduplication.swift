@@ -62,7 +62,7 @@ extension TaskOwner {
             switch spec.unique?.until {
             case .start, nil: unfinished?.wasNeverLeased == true ? last : nil
             case .end:
-                unfinished?.id ?? held.flatMap { spec.isSignal && mayHaveSignalValue(of: $0, in: index) ? $0 : nil }
+                unfinished?.id ?? held.flatMap { spec.isSignal && ledgers[index].mayHaveSignalValue(of: $0) ? $0 : nil }
             case .period: held.flatMap { ledgers[index].primary.state[$0]?.willNeverRun == true ? nil : $0 }
             }
         guard let kept else { return nil }
@@ -84,53 +84,6 @@ extension TaskOwner {
         return kept
     }
 
-    /// Records the state that later submissions and retries need about a finished task with a unique key, even after
-    /// the task is evicted. A new owner repeats this for every finished task.
-    mutating func updateUniqueKey(afterOutcomeOf record: TaskRecord, in index: Int) {
-        guard let unique = record.spec.unique, let lane = record.spec.orderingKey else { return }
-        if case .period = unique.until, record.willNeverRun,
-            let held = ledgers[index].primary.state.keys[Uniqueness.holderKey(of: lane)], held.task == record.id,
-            held.body != .releasedPeriod
-        {
-            rebind(held.name, to: record.id, body: .releasedPeriod, until: held.expiresAt, in: index)
-        }
-        let others =
-            ledgers[index].primary.state.unsuccessfulReplacements[lane, default: 0]
-            - (record.status == .completed ? 0 : 1)
-        // A task that never started has replaced nothing.
-        guard unique.onRepeat == .replace, others > 0, record.attempts > 0,
-            ledgers[index].primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map({ $0.task < record.id }) ?? true
-        else { return }
-        let lifetime = Duration.milliseconds(settings.retention.deadLetterMilliseconds)
-        rebind(Uniqueness.newestTaskKey(in: lane), to: record.id, until: record.enqueuedAt + lifetime, in: index)
-    }
-
-    /// Returns whether a new run of this finished task would override a newer payload of a `replace` key, or hide a
-    /// signal's value.
-    func isSuperseded(_ record: TaskRecord, in index: Int, at now: Instant) -> Bool {
-        guard let lane = record.spec.orderingKey else { return false }
-        if record.spec.isSignal { return hasSignal(record.spec, in: index, at: now) }
-        guard record.spec.unique?.onRepeat == .replace else { return false }
-        let ended = ledgers[index].primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map { [$0.task] } ?? []
-        return (ledgers[index].primary.state.lane(of: lane) + ended).contains { $0 > record.id }
-    }
-
-    /// Binds a key, replacing any earlier binding. Extends the expiry if necessary, because the binding that expires
-    /// later wins.
-    mutating func rebind(
-        _ name: KeyName, to task: TaskID, body: BodyDigest = BodyDigest(high: 0, low: 0), until: Instant, in index: Int
-    ) {
-        let earlier = ledgers[index].primary.state.keys[name].map { $0.expiresAt + .milliseconds(1) } ?? until
-        record(.keysBound([KeyBinding(name: name, body: body, task: task, expiresAt: max(until, earlier))]), in: index)
-    }
-
-    /// Returns whether a signal's value may still be available. Apus 1.2 evicted signals from their ledger; without a
-    /// registry, such a value is lost and its name is free.
-    func mayHaveSignalValue(of signal: TaskID, in index: Int) -> Bool {
-        settings.hasRegistry || signal.ledgerTag != TaskID.tag(of: ledgers[index].primary.id)
-            || ledgers[index].primary.state.contains(signal)
-    }
-
     private func binding(of spec: TaskSpec, to task: TaskID, at now: Instant) -> KeyBinding? {
         Acceptance(id: task, spec: spec, at: now).binding
     }
@@ -138,18 +91,11 @@ extension TaskOwner {
 
 extension BodyDigest {
     /// Marks a key with `until: SECONDS` as free, because its task was cancelled or has expired.
-    fileprivate static let releasedPeriod = BodyDigest(high: 0, low: 1)
-}
-
-extension Uniqueness {
-    /// Returns the key under which a `replace` lane names the newest task that has run.
-    fileprivate static func newestTaskKey(in lane: String) -> KeyName {
-        KeyName(key: TaskSpec.reservedKeyPrefix + "newest/", orderingKey: lane)
-    }
+    static let releasedPeriod = BodyDigest(high: 0, low: 1)
 }
 
 extension TaskRecord {
-    fileprivate var willNeverRun: Bool { status == .cancelled || status == .expired }
+    var willNeverRun: Bool { status == .cancelled || status == .expired }
 
     fileprivate var wasNeverLeased: Bool {
         return run == 1 && attempts == 0

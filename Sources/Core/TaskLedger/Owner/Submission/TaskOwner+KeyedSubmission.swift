@@ -72,7 +72,7 @@ extension TaskOwner {
         let isWorkflow = specs.first?.isWorkflow == true
         for spec in isWorkflow ? specs.prefix(1) : specs[...] {
             guard let shard = spec.homeShard, ledgers[index].shards.contains(shard) else { throw .notHome }
-            if ledgers[index].handover?.isFrozen(shard) == true { throw .moving }
+            if ledgers[index].shards.isFrozen(shard) { throw .moving }
         }
         if isWorkflow {
             let decision = try decideWorkflowSubmission(specs, ids, in: index, at: now)
@@ -81,8 +81,8 @@ extension TaskOwner {
         }
         // Known tasks need no capacity, but looking them up is worthwhile only if the whole batch does not fit.
         if capacityRejection(for: specs, in: index, at: now) != nil {
-            let new = zip(specs, ids).filter { existingDecision($0, $1, in: index, at: now) == nil }.map(\.0)
-                .filter { !hasSignal($0, in: index, at: now) }
+            let new = zip(specs, ids).filter { ledgers[index].existingDecision($0, $1, at: now) == nil }.map(\.0)
+                .filter { !ledgers[index].hasSignal($0, at: now) }
             if !new.isEmpty, let shortage = capacityRejection(for: new, in: index, at: now) { throw shortage }
         }
         var decisions: [KeyedDecision] = []
@@ -97,7 +97,7 @@ extension TaskOwner {
     private mutating func decideSubmission(
         _ spec: TaskSpec, _ id: TaskID, isResend: Bool, in index: Int, at now: Instant
     ) -> KeyedDecision {
-        if let decision = existingDecision(spec, id, in: index, at: now) { return decision }
+        if let decision = ledgers[index].existingDecision(spec, id, at: now) { return decision }
         if spec.expiry != 0, let task = coalesce(spec, id, in: index, at: now) { return .coalesced(task) }
         // Check only resent tasks: a new ID may look old because the node that generated it has a slow clock.
         if isResend, spec.idempotency == nil, ledgers[index].primary.state.mayHaveEvicted(id) { return .unknown(id) }
@@ -107,7 +107,7 @@ extension TaskOwner {
         record(.accepted(acceptance), in: index)
         // The binding of a cancelled task may expire later than the new binding, and would then take precedence.
         if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != id {
-            rebind(period.name, to: id, until: period.expiresAt, in: index)
+            ledgers[index].rebind(period.name, to: id, until: period.expiresAt)
         }
         meters.recordArrival(in: spec.queue, at: now)
         return .accepted(id)
@@ -117,22 +117,12 @@ extension TaskOwner {
     private mutating func decideWorkflowSubmission(
         _ specs: [TaskSpec], _ ids: [TaskID], in index: Int, at now: Instant
     ) throws(KeyedRejection) -> KeyedDecision {
-        if let decision = existingDecision(specs[0], ids[0], in: index, at: now) { return decision }
+        if let decision = ledgers[index].existingDecision(specs[0], ids[0], at: now) { return decision }
         if let shortage = capacityRejection(for: specs, in: index, at: now) { throw shortage }
         guard firstFullQueue(specs) == nil else { return .queueFull(ids[0]) }
         acceptAtomically(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
         meters.recordArrivals(specs, at: now)
         return .accepted(ids[0])
-    }
-
-    /// Returns the decision that follows from a bound key or a known task ID, or nil if the task is new.
-    private func existingDecision(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> KeyedDecision? {
-        // Read in place, because copying the state would retain each of its parts.
-        if let name = spec.keyName, let bound = ledgers[index].primary.state.keys[name], bound.expiresAt > now {
-            return bound.body == spec.idempotency?.body ? .repeated(bound.task) : .conflict(bound.task)
-        }
-        return ledgers[index].primary.state.contains(id) || ledgers[index].primary.state.hasEvicted(id)
-            ? .repeated(id) : nil
     }
 
     /// Returns the rejection if there is no capacity for these tasks or keys, or nil if they fit.
@@ -153,43 +143,10 @@ extension TaskOwner {
         return fits() ? nil : .keysFull
     }
 
-    /// Statistics about the idempotency keys in this node's ledgers.
-    public struct KeySummary: Sendable, Hashable {
-        public var count: Int
-        /// The approximate bytes of the keys in the fullest ledger. `limit` applies to each ledger.
-        public var bytes: Int
-        public var limit: Int
-    }
-
-    public var keySummary: KeySummary {
-        KeySummary(
-            count: ledgers.reduce(0) { $0 + $1.primary.state.keys.count },
-            bytes: ledgers.map(\.primary.state.keys.cost).max() ?? 0, limit: settings.maxKeyBytes)
-    }
-
     /// Returns the seconds after which a ledger may have capacity for another key: 1...`Limits.retryAfterSeconds`.
     public func retryAfterKeys(of ledger: LedgerID, at now: Instant) -> Int {
         let next = index(of: ledger).flatMap { ledgers[$0].primary.state.keys.nextPruneTime } ?? now
         return Int(min(max((next - now).secondsValue.rounded(.up), 1), Double(Limits.retryAfterSeconds)))
-    }
-
-    /// Returns whether the key of a task that only an earlier primary accepted allows adopting the task.
-    ///
-    /// The key must not be bound to another task, and no other ledger may have bound it since. Unless the task was
-    /// committed, its binding must not have expired in the meantime.
-    func isKeyFreeForAdoption(_ acceptance: Acceptance, _ isFromOrphan: Bool, in index: Int, at now: Instant) -> Bool {
-        guard let shard = acceptance.spec.homeShard else { return true }
-        guard isFromOrphan || acceptance.spec.unique == nil else { return false }
-        guard ledgers[index].shards.contains(shard), ledgers[index].handover?.isFrozen(shard) != true else {
-            return false
-        }
-        let bound = acceptance.spec.keyName.flatMap { ledgers[index].primary.state.keys[$0] }
-        // For a task from a lost ledger, an earlier task may have had the key. See `conflictingBinding`.
-        if let bound, !isFromOrphan || bound.task == acceptance.id { return bound.task == acceptance.id }
-        if !isFromOrphan, let ownBinding = acceptance.binding, ownBinding.expiresAt <= now { return false }
-        guard let firing = acceptance.spec.firing else { return true }
-        let last = lastFiring(of: firing.schedule, version: firing.version, in: ledgers[index].primary.id)
-        return last.map { $0 < firing.time } ?? true
     }
 }
 

@@ -120,15 +120,7 @@ public enum FiringDecision: Hashable, Sendable {
 extension TaskOwner {
     /// Returns the time up to which the firings of a schedule version are decided, or nil if none is known.
     public func lastFiring(of schedule: String, version: UInt64, in ledger: LedgerID) -> Timestamp? {
-        guard let index = index(of: ledger) else { return nil }
-        return ledgers[index].primary.state.keys[
-            TaskSpec.firingMarkerName(of: version, in: TaskSpec.scheduleOrderingKey(for: schedule))]?
-            .lastFiringTime
-    }
-
-    /// Returns the unexpired binding of a firing key, which records an earlier decision.
-    private func activeBinding(named name: KeyName, in index: Int, at now: Instant) -> KeyBinding? {
-        return ledgers[index].primary.state.keys[name].flatMap { $0.expiresAt > now ? $0 : nil }
+        index(of: ledger).flatMap { ledgers[$0].lastFiring(of: schedule, version: version) }
     }
 
     /// Decides a firing according to the schedule's overlap policy.
@@ -144,8 +136,8 @@ extension TaskOwner {
         guard let name = spec.keyName, let lane = spec.orderingKey, let index = index(of: ledger),
             ledgers[index].shards.contains(name.shard)
         else { throw .notHome }
-        guard ledgers[index].handover?.isFrozen(name.shard) != true else { throw .moving }
-        if let bound = activeBinding(named: name, in: index, at: now) {
+        guard !ledgers[index].shards.isFrozen(name.shard) else { throw .moving }
+        if let bound = ledgers[index].activeBinding(named: name, at: now) {
             ledgers[index].primary.whenCommitted(.accepted(request: request))
             return .decided(bound.body == .fired ? .fired(bound.task) : .skipped(bound.task))
         }
@@ -172,6 +164,26 @@ extension TaskOwner {
         meters.recordArrival(in: spec.queue, at: now)
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return .decided(.fired(id))
+    }
+
+    // MARK: Backup schedules
+
+    /// Returns the recorded outcomes of a backup schedule, or nil if there are none.
+    ///
+    /// - Parameter created: When the schedule was created. Older outcomes belong to a deleted schedule of the same
+    ///   name.
+    public func backupOutcomes(of schedule: String, created: Timestamp, in ledger: LedgerID) -> BackupOutcomes? {
+        index(of: ledger).flatMap { ledgers[$0].backupOutcomes(of: schedule, created: created) }
+    }
+
+    /// Records the outcome of a schedule's backup task.
+    ///
+    /// - Returns: Whether the outcome was new and was recorded.
+    public mutating func recordBackupOutcome(
+        _ task: TaskRecord, of schedule: String, created: Timestamp, in ledger: LedgerID, at now: Instant
+    ) -> Bool {
+        guard let index = index(of: ledger) else { return false }
+        return ledgers[index].recordBackupOutcome(task, of: schedule, created: created, at: now)
     }
 }
 

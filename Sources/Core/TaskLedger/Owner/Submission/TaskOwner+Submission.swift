@@ -78,6 +78,7 @@ extension TaskOwner {
             reservedCapacity.count -= 1
             reservedCapacity.cost -= spec.capacityCost
         }
+        invariant(reservedCapacity.count >= 0, "only reserved capacity is released")
     }
 
     /// The ledger into which this node accepts tasks.

@@ -23,7 +23,7 @@ extension TaskOwner {
         guard record.spec.isExternalWait else { return .notExternallyCompletable }
         guard !record.status.isFinal else { return .ended }
         // A step's end time must follow all earlier ones in its workflow, which are known only after the recovery scan.
-        guard token.run == record.run, ledgers[index].recoveryScan == nil || record.spec.workflow == nil else {
+        guard token.run == record.run, !ledgers[index].recovery.isScanning || record.spec.workflow == nil else {
             return .unsettled
         }
         guard record.dependencyState == .satisfied else { return .dependenciesPending }
@@ -36,11 +36,11 @@ extension TaskOwner {
         _ timestamp: Timestamp
     ) -> TaskChangeDecision {
         if let rejection = rejection(ofCompletionUnder: token, for: record, in: index) { return rejection }
-        let (id, end) = (record.id, endTime(of: record, in: index, timestamp))
+        let (id, end) = (record.id, ledgers[index].endTime(of: record, timestamp))
         switch completion {
         case .value(let result):
             guard !record.spec.storesValue || canStore(result, for: record, in: index) else { return .storageFull }
-            bindSignalKey(record, in: index, at: now)
+            ledgers[index].bindSignalKey(record, at: now)
             self.record(.completed(id, token, result: result, by: me.name, at: end), in: index, then: .ended(id))
         case .failure(let failure):
             self.record(.failed(id, token, failure, by: nil, at: end), in: index, then: .ended(id))
@@ -57,22 +57,5 @@ extension TaskOwner {
         let stored = ledgers.map(\.primary.state.storedValueUsage)
         return stored.reduce(value.byteCount) { $0 + $1.fileBytes } <= fileQuota.bytes / 4 * 3
             && stored.reduce(1) { $0 + $1.files } <= fileQuota.count / 4 * 3
-    }
-
-    /// Returns whether a task already represents this signal. A full node must still accept the signal's value, because
-    /// all its tasks may be waiting for it.
-    func hasSignal(_ spec: TaskSpec, in index: Int, at now: Instant) -> Bool {
-        guard spec.isSignal, let lane = spec.orderingKey else { return false }
-        if ledgers[index].primary.state.lastTask(of: lane) != nil { return true }
-        guard let held = ledgers[index].primary.state.keys[Uniqueness.holderKey(of: lane)] else { return false }
-        return held.expiresAt > now && mayHaveSignalValue(of: held.task, in: index)
-    }
-
-    /// Binds a signal's key for the lifetime of its value. Call this before recording the value: a key without a value
-    /// is harmless, but a value without its key is lost.
-    mutating func bindSignalKey(_ record: TaskRecord, in index: Int, at now: Instant) {
-        guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
-        let lifetime = Duration.milliseconds(Int64(clamping: record.spec.resultTTL))
-        rebind(Uniqueness.holderKey(of: lane), to: record.id, until: now + lifetime, in: index)
     }
 }

@@ -67,7 +67,9 @@ extension TaskOwner {
                 task.map { SignalParent(name: signal.unique?.key ?? "", task: $0) }
             }
             tasks = tasks.dropFirst(lookup.signals.count)
-            guard let (index, record) = find(lookup.task, { $0 }), !record.unresolvedSignals.isEmpty else { continue }
+            guard let (index, record) = ledgers.find(lookup.task, { $0 }), !record.unresolvedSignals.isEmpty else {
+                continue
+            }
             if record.run == lookup.run, found.count == lookup.signals.count {
                 var change = Amendment()
                 change.signalParents = found
@@ -98,7 +100,7 @@ extension TaskOwner {
             }
             signals.cursor = id
             let isWanted = signals.wanted.remove(id) != nil || parents.isAwaited(id)
-            if let (index, signal) = find(id, { $0 }), !signal.status.isFinal {
+            if let (index, signal) = ledgers.find(id, { $0 }), !signal.status.isFinal {
                 if isWanted { continue }
                 terminate(signal, as: .expired, in: index, timestamp)
             }

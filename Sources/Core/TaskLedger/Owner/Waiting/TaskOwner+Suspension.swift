@@ -95,8 +95,8 @@ extension TaskOwner {
     mutating func trackBlockedTask(_ record: TaskRecord, in index: Int) {
         parents.add(blocked: record)
         signals.track(blocked: record)
-        if let end = record.waitDeadline { setTimer(at: end, for: record.id, in: index) }
-        if record.needsExpiryTime { setTimer(at: record.enqueuedAt, for: record.id, in: index) }
+        if let end = record.waitDeadline { ledgers[index].setTimer(at: end, for: record.id) }
+        if record.needsExpiryTime { ledgers[index].setTimer(at: record.enqueuedAt, for: record.id) }
     }
 
     /// Handles a blocked task's timer: records the task's expiry time, or releases the task if its wait has timed out.

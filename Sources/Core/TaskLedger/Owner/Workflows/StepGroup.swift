@@ -96,36 +96,6 @@ struct StepGroup: Sendable {
     }
 }
 
-extension TaskOwner.WorkflowIndex {
-    func group(_ name: String) -> StepGroup? { groups.first { $0.name == name } }
-
-    mutating func updateGroup(named name: String, _ change: (inout StepGroup) -> Void) {
-        let position = groups.firstIndex { $0.name >= name } ?? groups.count
-        if position == groups.count || groups[position].name != name {
-            groups.insert(StepGroup(name: name), at: position)
-        }
-        change(&groups[position])
-    }
-
-    /// Records that a task's outcome is committed.
-    ///
-    /// - Returns: Whether the task was the last one of its group, or the last one outside of groups.
-    mutating func markOutcomeCommitted(_ record: TaskRecord) -> Bool {
-        guard let name = record.spec.group else {
-            uncommitted.remove(record.id)
-            return uncommitted.isEmpty
-        }
-        updateGroup(named: name) { $0.markOutcomeCommitted(record.id) }
-        return group(name)?.isComplete ?? true
-    }
-
-    mutating func remove(_ record: TaskRecord) {
-        if let name = record.spec.group { return updateGroup(named: name) { $0.remove(record) } }
-        members.remove(record.id)
-        uncommitted.remove(record.id)
-    }
-}
-
 extension Limits {
     /// The number of steps of each group that are returned with their workflow.
     public static let sampledStepsPerGroup = 20

@@ -42,13 +42,6 @@ public struct ParentPage: Hashable, Sendable {
 /// A step that finishes writes no entry for its group. The counts exist only in memory, so a new owner recounts the
 /// steps before it decides about a group.
 extension TaskOwner {
-    /// Returns one unsuccessful step from each group that has any.
-    func groupFailures(of root: TaskID, in index: Int) -> [TaskRecord] {
-        (ledgers[index].workflows[root]?.groups ?? []).compactMap(\.failure).compactMap {
-            ledgers[index].primary.state[$0]
-        }
-    }
-
     /// Releases each step whose group has finished, or fails or cancels the step if its group has failed.
     mutating func resolveGroupJoins(_ steps: [TaskRecord], of root: TaskID, in index: Int, _ timestamp: Timestamp) {
         let gate = steps.first { $0.spec.isGate && $0.status != .completed }
@@ -71,7 +64,7 @@ extension TaskOwner {
         _ timestamp: Timestamp
     ) {
         guard policy == .fail else { return terminate(step, as: .cancelled, in: index, timestamp) }
-        let at = endTime(of: step, in: index, timestamp)
+        let at = ledgers[index].endTime(of: step, timestamp)
         let failure = TaskFailure(
             type: "dependency_failed", message: "task \(other) in the group that this step depends on did not complete",
             isRetryable: false)
@@ -97,15 +90,10 @@ extension TaskOwner {
     /// The number of entries that one step writes. Writing an entry costs more than reading a record.
     var entriesPerStep: Int { max(1, settings.tasksPerStep / 4) }
 
-    func stepCount(of root: TaskRecord, in index: Int) -> UInt32 {
-        let grouped = ledgers[index].workflows[root.id]?.groups.reduce(0) { $0 + $1.members.count } ?? 0
-        return UInt32(clamping: grouped + members(of: root, in: index).count { $0.spec.workflow?.isStep == true })
-    }
-
     /// Returns the ID of the group step with each ref. Returns nil if this node does not own the workflow, or has not
     /// finished the recovery scan.
     public func groupedSteps(_ refs: [String], of root: TaskID) -> [TaskID?]? {
-        guard let index = index(of: root), ledgers[index].recoveryScan == nil else { return nil }
+        guard let index = index(of: root), !ledgers[index].recovery.isScanning else { return nil }
         let groups = ledgers[index].workflows[root]?.groups ?? []
         return refs.map { ref in groups.lazy.compactMap { $0.stepID(forRef: ref) }.first }
     }
@@ -116,12 +104,12 @@ extension TaskOwner {
     /// - Returns: Nil if this node does not own the task, has not finished the recovery scan, or no longer retains the
     ///   workflow's steps.
     public func pagedParents(of id: TaskID, after cursor: TaskID?) -> ParentPage? {
-        guard let index = index(of: id), ledgers[index].recoveryScan == nil,
+        guard let index = index(of: id), !ledgers[index].recovery.isScanning,
             let task = ledgers[index].primary.state[id],
             let root = task.spec.workflow.flatMap({ ledgers[index].primary.state[$0.workflow] }),
-            !root.status.isFinal || isRetainedForRetry(root.id, in: index)
+            !root.status.isFinal || ledgers[index].isRetainedForRetry(root.id)
         else { return nil }
-        let lists = parentLists(of: task, in: root, index)
+        let lists = ledgers[index].parentLists(of: task, in: root)
         var page = ParentPage(parents: [], next: nil)
         var budget = Bound.parentPage.budget
         var last = cursor
@@ -137,16 +125,6 @@ extension TaskOwner {
             last = next
         }
         return page
-    }
-
-    private func parentLists(of task: TaskRecord, in root: TaskRecord, _ index: Int) -> [SortedChunks<TaskID>] {
-        let groups = ledgers[index].workflows[root.id]?.groups ?? []
-        if let name = task.spec.join?.group { return groups.filter { $0.name == name }.map(\.members) }
-        let steps = members(of: root, in: index).filter { $0.spec.workflow?.isStep == true && !$0.spec.isGate }
-        let (parents, joined) = (Set(steps.flatMap(\.spec.dependencies.parents)), steps.map(\.spec.join?.group))
-        var leaves = SortedChunks<TaskID>()
-        for step in steps where !parents.contains(step.id) { leaves.insert(step.id) }
-        return [leaves] + groups.filter { !joined.contains($0.name) }.map(\.members)
     }
 }
 

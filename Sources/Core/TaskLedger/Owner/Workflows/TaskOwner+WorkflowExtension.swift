@@ -41,8 +41,8 @@ extension TaskOwner {
             return .done
         }
         // After a failover not all refs are known yet, and during a retry not all steps have been restarted.
-        guard ledgers[index].recoveryScan == nil, !record.isRestartingSteps else { return .full }
-        let members = members(of: record, in: index)
+        guard !ledgers[index].recovery.isScanning, !record.isRestartingSteps else { return .full }
+        let members = ledgers[index].members(of: record)
         let gate =
             isLastPart ? members.first { $0.spec.workflow?.ref == TaskSpec.gateRef && $0.status != .completed } : nil
         guard gate?.status.isFinal != true else { return .closed }
@@ -61,7 +61,7 @@ extension TaskOwner {
         }
         if let gate {
             let token = FencingToken(run: gate.run, term: Term(0), attempt: 1)
-            let end = endTime(of: gate, in: index, timestamp)
+            let end = ledgers[index].endTime(of: gate, timestamp)
             self.record(
                 .completed(gate.id, token, result: .inline(Array("null".utf8)), by: me.name, at: end), in: index,
                 then: .ended(gate.id))

@@ -34,14 +34,15 @@ extension TaskOwner {
     private func rejection(toRetryWorkflow root: TaskRecord, _ payloads: [NewPayload], in index: Int)
         -> TaskChangeDecision?
     {
-        guard ledgers[index].recoveryScan == nil, !root.isRestartingSteps else { return .unsettled }
-        let members = members(of: root, in: index)
+        guard !ledgers[index].recovery.isScanning, !root.isRestartingSteps else { return .unsettled }
+        let members = ledgers[index].members(of: root)
         switch root.status {
         case .completed: return .completed
         case .expired: return .ended
         case .cancelled where root.stepCount == 0 || root.spec.startingTask == nil: return .ended
         case .failed, .cancelled:
-            guard isRetainedForRetry(root.id, in: index), root.stepCount == stepCount(of: root, in: index) else {
+            guard ledgers[index].isRetainedForRetry(root.id), root.stepCount == ledgers[index].stepCount(of: root)
+            else {
                 return .notRetryable
             }
             // A manually retried compensation has to finish first.
@@ -49,7 +50,7 @@ extension TaskOwner {
         case .blocked, .scheduled, .pending, .processing:
             let hasFailure =
                 members.contains { $0.status.isFinal && $0.status != .completed }
-                || !groupFailures(of: root.id, in: index).isEmpty
+                || !ledgers[index].groupFailures(of: root.id).isEmpty
             guard hasFailure, root.failedBy == nil, !root.isCancelRequested,
                 !members.contains(where: \.spec.isEnqueuedByWorkflow)
             else { return .notEnded }
@@ -73,12 +74,12 @@ extension TaskOwner {
         _ root: TaskRecord, with payloads: [NewPayload], in index: Int, at now: Instant, _ timestamp: Timestamp
     ) -> TaskChangeDecision {
         if let rejection = rejection(toRetryWorkflow: root, payloads, in: index) { return rejection }
-        let members = members(of: root, in: index)
+        let members = ledgers[index].members(of: root)
         for new in payloads {
             guard let id = unsuccessfulStep(new.ref, of: root.id, members, in: index) else { continue }
             amend(id, Amendment(payload: .replaced(new.payload)), in: index)
         }
-        ledgers[index].storedWorkflows.remove(root.id)
+        ledgers[index].workflows.clearStored(root.id)
         dirtyWorkflows.insert(root.id)
         if root.status.isFinal {
             startNewRun(of: root, in: index, at: now, timestamp)
@@ -90,7 +91,7 @@ extension TaskOwner {
 
     /// Returns whether the task's workflow is restarting its steps, in which case the task's outcome may be obsolete.
     func isInRetryingWorkflow(_ record: TaskRecord) -> Bool {
-        record.spec.workflow.flatMap { part in find(part.workflow) { $0.isRestartingSteps }?.value } ?? false
+        record.spec.workflow.flatMap { part in ledgers.find(part.workflow) { $0.isRestartingSteps }?.value } ?? false
     }
 
     /// Restarts the next batch of steps, and returns whether all steps are handled. If not, the workflow is marked
@@ -99,7 +100,7 @@ extension TaskOwner {
     {
         guard restartSteps(of: root, in: index, at: now, timestamp) else {
             dirtyWorkflows.remove(root)
-            deferUntilVisible(.markDirty(root), in: index)
+            ledgers[index].deferUntilVisible(.markDirty(root))
             return false
         }
 
@@ -108,54 +109,57 @@ extension TaskOwner {
         return true
     }
 
-    // MARK: Retention of failed workflows
-
-    /// Returns whether the workflow has failed and its steps are exempt from eviction.
-    func isRetainedForRetry(_ root: TaskID, in index: Int) -> Bool {
-        ledgers[index].retryableWorkflows.contains(root)
-            || ledgers[index].unwritten.position(of: root) != nil
-                && ledgers[index].primary.state.tasks.withRecord(root, { $0.stepCount > 0 }) == true
+    /// Continues the retry of a workflow for one turn.
+    ///
+    /// - Returns: Whether all steps are handled.
+    private mutating func restartSteps(of root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool
+    {
+        var retry =
+            ledgers[index].workflows.takeRetry(of: root)
+            ?? WorkflowRetry(
+                members: (ledgers[index].workflows[root]?.members ?? []).sorted().compactMap {
+                    ledgers[index].primary.state[$0]
+                })
+        // Writing an entry costs about four times as much as reading a record.
+        var budget = settings.tasksPerStep
+        while budget > 0, !ledgers[index].primary.isCongested {
+            guard let id = retry.nextTask(groups: ledgers[index].workflows[root]?.groups ?? []) else {
+                if retry.phase == .restartingCompensated { return true }
+                retry.endPass()
+                continue
+            }
+            budget -= 1
+            if let task = ledgers[index].primary.state[id] {
+                if retry.phase == .marking {
+                    if task.spec.workflow?.isStep == true { retry.markIfStale(task, in: ledgers[index].primary.state) }
+                } else if retry.needsRestartOrRemoval(task) {
+                    guard isVisible(task), !task.hasPendingCallback else { break }
+                    budget -= 3
+                    restartOrRemove(task, retry, in: index, at: now, timestamp)
+                }
+            }
+            retry.advance(past: id)
+        }
+        ledgers[index].workflows.saveRetry(retry, of: root)
+        return false
     }
 
-    mutating func stopRetainingForRetry(_ root: TaskID, in index: Int) {
-        ledgers[index].retryableWorkflows.remove(root)
-        releaseRetainedSteps(of: root, in: index)
-        if let record = ledgers[index].primary.state[root], record.status.isFinal { markEvictable(record, in: index) }
-    }
-
-}
-
-/// The failed workflows whose steps are retained for a retry.
-struct RetryableWorkflows: Sendable {
-    private struct Entry: Ordered {
-        var key: TaskID
-        var tasks: Int
-    }
-
-    private var entries = SortedChunks<Entry>()  // Bound: `Retention.retryableWorkflowTasks`.
-    /// The number of retained records, counting both steps and workflows.
-    private(set) var tasks = 0
-
-    var oldest: TaskID? { entries.first?.key }
-
-    func contains(_ root: TaskID) -> Bool { entries.position(of: root) != nil }
-
-    mutating func add(_ root: TaskRecord) {
-        remove(root.id)
-        entries.insert(Entry(key: root.id, tasks: Int(root.stepCount) + 1))
-        tasks += Int(root.stepCount) + 1
-    }
-
-    @discardableResult
-    mutating func remove(_ root: TaskID) -> Bool {
-        guard let position = entries.position(of: root) else { return false }
-        tasks -= entries.remove(at: position).tasks
-        return true
-    }
-
-    mutating func takeAll() -> [TaskID] {
-        defer { self = RetryableWorkflows() }
-        return entries.map(\.key)
+    private mutating func restartOrRemove(
+        _ task: TaskRecord, _ retry: WorkflowRetry, in index: Int, at now: Instant, _ timestamp: Timestamp
+    ) {
+        guard task.spec.workflow?.isStep == true, !retry.obsolete.contains(task.id) else {
+            return evict(task, in: index)
+        }
+        // A parent in a later run may have completed again already, with another result than the one recorded here.
+        let outdated = zip(task.spec.dependencies.parents, task.parents).filter { parent, outcome in
+            guard outcome?.end == .completed, !retry.obsolete.contains(parent) else { return false }
+            return retry.stale.contains(parent)
+                || ledgers[index].primary.state.tasks.withRecord(parent) {
+                    $0.run > 1 && $0.spec.workflow?.workflow == task.spec.workflow?.workflow
+                } == true
+        }
+        if !outdated.isEmpty { amend(task.id, Amendment(staleParents: outdated.map(\.0)), in: index) }
+        startNewRun(of: task, timing: task.timingInWorkflow(at: now), in: index, at: now, timestamp)
     }
 }
 

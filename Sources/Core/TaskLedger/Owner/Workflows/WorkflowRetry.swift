@@ -12,29 +12,29 @@ import ApusPrimitives
 /// 3. The compensated steps restart last. Until then a new owner, which starts over, derives the same stale steps from
 ///    them.
 struct WorkflowRetry: Sendable {
-    fileprivate enum Phase {
+    enum Phase {
         case marking
         case restarting
         case restartingCompensated
     }
 
-    fileprivate var phase: Phase
-    fileprivate var cursor: TaskID?
+    private(set) var phase: Phase
+    private var cursor: TaskID?
     /// The tasks outside of groups.
-    fileprivate var members = SortedChunks<TaskID>()  // Bound: the size of `WorkflowIndex.members`.
+    private var members = SortedChunks<TaskID>()  // Bound: the size of `WorkflowIndex.members`.
     /// The steps that a compensation has undone, ordered by finish time. The latest step restarts first.
-    fileprivate var compensatedSteps: [TaskID]
-    fileprivate var stale: Set<TaskID>  // Bound: one entry per step of the workflow.
-    fileprivate var staleGroups: Set<String> = []  // Bound: `Limits.workflowGroups`.
-    fileprivate var obsolete: Set<TaskID> = []  // Bound: one entry per step of the workflow.
+    private var compensatedSteps: [TaskID]
+    private(set) var stale: Set<TaskID>  // Bound: one entry per step of the workflow.
+    private var staleGroups: Set<String> = []  // Bound: `Limits.workflowGroups`.
+    private(set) var obsolete: Set<TaskID> = []  // Bound: one entry per step of the workflow.
     /// Whether the current pass has marked a step. A step may depend on one with a greater ID, so marking repeats until
     /// a pass finds nothing new.
-    fileprivate var hasMarked = false
+    private var hasMarked = false
 
     /// Creates the state for a retry, and finds the compensated steps.
     ///
     /// - Parameter members: The workflow's tasks outside of groups, from all runs.
-    fileprivate init(members: [TaskRecord]) {
+    init(members: [TaskRecord]) {
         var ends: [TaskID: Timestamp] = [:]
         for member in members {
             self.members.insert(member.id)
@@ -51,7 +51,7 @@ struct WorkflowRetry: Sendable {
         phase = compensatedSteps.isEmpty ? .restarting : .marking
     }
 
-    fileprivate mutating func markIfStale(_ step: TaskRecord, in state: LedgerState) {
+    mutating func markIfStale(_ step: TaskRecord, in state: LedgerState) {
         let before = stale.count + obsolete.count
         if let adder = step.spec.addedBy, stale.contains(adder) || !state.contains(adder) { obsolete.insert(step.id) }
         if obsolete.contains(step.id) || step.spec.dependencies.parents.contains(where: stale.contains)
@@ -63,76 +63,28 @@ struct WorkflowRetry: Sendable {
         if stale.count + obsolete.count > before { hasMarked = true }
     }
 
-    fileprivate mutating func endPass() {
-        if phase == .restarting { phase = .restartingCompensated } else if !hasMarked { phase = .restarting }
-        (cursor, hasMarked) = (nil, false)
-    }
-}
-
-extension TaskOwner {
-    /// Continues the retry of a workflow for one turn.
-    ///
-    /// - Returns: whether all steps are handled.
-    mutating func restartSteps(of root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool {
-        var retry =
-            ledgers[index].workflows[root]?.retry.take()
-            ?? WorkflowRetry(
-                members: (ledgers[index].workflows[root]?.members ?? []).sorted().compactMap {
-                    ledgers[index].primary.state[$0]
-                })
-        // Writing an entry costs about four times as much as reading a record.
-        var budget = settings.tasksPerStep
-        while budget > 0, !ledgers[index].primary.isCongested {
-            let isLastPhase = retry.phase == .restartingCompensated
-            guard let id = isLastPhase ? retry.compensatedSteps.last : nextTask(of: root, retry, in: index) else {
-                if isLastPhase { return true }
-                retry.endPass()
-                continue
-            }
-            budget -= 1
-            if let task = ledgers[index].primary.state[id] {
-                if retry.phase == .marking {
-                    if task.spec.workflow?.isStep == true { retry.markIfStale(task, in: ledgers[index].primary.state) }
-                } else if needsRestartOrRemoval(task, retry) {
-                    guard isVisible(task), !task.hasPendingCallback else { break }
-                    budget -= 3
-                    restartOrRemove(task, retry, in: index, at: now, timestamp)
-                }
-            }
-            if isLastPhase { retry.compensatedSteps.removeLast() } else { retry.cursor = id }
-        }
-        ledgers[index].workflows[root]?.retry = retry
-        return false
+    /// Returns the next task of the current pass, or nil if the pass is complete.
+    func nextTask(groups: [StepGroup]) -> TaskID? {
+        guard phase != .restartingCompensated else { return compensatedSteps.last }
+        let lists = [members] + groups.map(\.members)
+        return lists.compactMap { ids in ids.position(after: cursor).map { ids[$0] } }.min()
     }
 
-    private func nextTask(of root: TaskID, _ retry: WorkflowRetry, in index: Int) -> TaskID? {
-        let lists = [retry.members] + (ledgers[index].workflows[root]?.groups.map(\.members) ?? [])
-        return lists.compactMap { ids in ids.position(after: retry.cursor).map { ids[$0] } }.min()
+    /// Moves on from the task that `nextTask` returned.
+    mutating func advance(past id: TaskID) {
+        if phase == .restartingCompensated { compensatedSteps.removeLast() } else { cursor = id }
     }
 
-    private func needsRestartOrRemoval(_ task: TaskRecord, _ retry: WorkflowRetry) -> Bool {
+    func needsRestartOrRemoval(_ task: TaskRecord) -> Bool {
         guard task.status.isFinal else { return false }
         guard task.spec.workflow?.isStep == true else { return task.isDeadLetter }
-        guard task.status == .completed, retry.phase == .restarting else { return true }
-        let isCompensated = task.spec.workflow?.compensation != nil && retry.compensatedSteps.contains(task.id)
-        return retry.obsolete.contains(task.id) || retry.stale.contains(task.id) && !isCompensated
+        guard task.status == .completed, phase == .restarting else { return true }
+        let isCompensated = task.spec.workflow?.compensation != nil && compensatedSteps.contains(task.id)
+        return obsolete.contains(task.id) || stale.contains(task.id) && !isCompensated
     }
 
-    private mutating func restartOrRemove(
-        _ task: TaskRecord, _ retry: WorkflowRetry, in index: Int, at now: Instant, _ timestamp: Timestamp
-    ) {
-        guard task.spec.workflow?.isStep == true, !retry.obsolete.contains(task.id) else {
-            return evict(task, in: index)
-        }
-        // A parent in a later run may have completed again already, with another result than the one recorded here.
-        let outdated = zip(task.spec.dependencies.parents, task.parents).filter { parent, outcome in
-            guard outcome?.end == .completed, !retry.obsolete.contains(parent) else { return false }
-            return retry.stale.contains(parent)
-                || ledgers[index].primary.state.tasks.withRecord(parent) {
-                    $0.run > 1 && $0.spec.workflow?.workflow == task.spec.workflow?.workflow
-                } == true
-        }
-        if !outdated.isEmpty { amend(task.id, Amendment(staleParents: outdated.map(\.0)), in: index) }
-        startNewRun(of: task, timing: task.timingInWorkflow(at: now), in: index, at: now, timestamp)
+    mutating func endPass() {
+        if phase == .restarting { phase = .restartingCompensated } else if !hasMarked { phase = .restarting }
+        (cursor, hasMarked) = (nil, false)
     }
 }

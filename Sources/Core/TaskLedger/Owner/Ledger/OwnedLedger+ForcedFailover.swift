@@ -6,16 +6,15 @@ public import ApusPrimitives
 /// would therefore reject the tasks that the absent nodes bring back. To prevent that, it records where its replica
 /// ended and when it became the primary. It keeps this record for 30 days, and adopts each task in that range once. The
 /// record is stored like an idempotency key, so that every replica and snapshot has it.
-extension TaskOwner {
-    mutating func recordMissedRange(in index: Int, at now: Instant, timestamp: Timestamp) {
-        let ledger = ledgers[index].primary.id
-        let newest = [ledgers[index].primary.state.tasks.newest, ledgers[index].primary.state.evictedUpTo]
-            .compactMap(\.self).max()
+extension OwnedLedger {
+    mutating func recordMissedRange(at now: Instant, timestamp: Timestamp) {
+        let ledger = primary.id
+        let newest = [primary.state.tasks.newest, primary.state.evictedUpTo].compactMap(\.self).max()
         let marker = KeyBinding(
             name: OrphanedCopy.missedRangeMarker(of: ledger),
             body: BodyDigest(high: UInt64(clamping: timestamp.milliseconds), low: 0),
             task: newest ?? TaskID(high: 0, low: 0), expiresAt: now + Limits.adoptionMarkerRetention)
-        record(.keysBound([marker]), in: index)
+        bindKeys([marker])
     }
 }
 

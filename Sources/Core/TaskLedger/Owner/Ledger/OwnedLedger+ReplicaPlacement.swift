@@ -1,41 +1,39 @@
 import ApusPrimitives
 
-extension TaskOwner {
+/// Chooses the nodes that hold the ledger's backup replicas.
+extension OwnedLedger {
     /// Adds a learner if the ledger needs another replica, and requests the removal of a slow replica that has been
     /// replaced.
     ///
-    /// - Parameter successor: The node that should become the ledger's next primary, and therefore needs a replica.
+    /// - Parameters:
+    ///   - me: This node, which already holds the primary's copy.
+    ///   - successor: The node that should become the ledger's next primary, and therefore needs a replica.
     mutating func chooseReplicas(
-        in index: Int, candidates: [StoreHolder], suspects: [StoreHolder], successor: StoreHolder?, copies: Int,
+        besides me: NodeName, candidates: [StoreHolder], suspects: [StoreHolder], successor: StoreHolder?, copies: Int,
         at now: Instant, isLinked: (NodeName) -> Bool, into effects: inout [ReplicationEffect]
     ) {
-        let primary = ledgers[index].primary
         let backups = primary.backups
         let liveBackups = backups.filter { candidates.contains($0) || suspects.contains($0) }
         func isSlow(_ replica: StoreHolder) -> Bool { primary.slowBackups.contains(replica.name, at: now) }
         if liveBackups.count + 1 > copies, let slow = liveBackups.first(where: { isSlow($0) && $0 != successor }) {
-            ledgers[index].primary.requestRemoval(slow, into: &effects)
+            primary.requestRemoval(slow, into: &effects)
         }
         guard primary.learner == nil else { return }
         if let successor, candidates.contains(successor), isLinked(successor.name), !backups.contains(successor) {
-            return ledgers[index].primary.addLearner(successor)
+            return primary.addLearner(successor)
         }
         let eligible = candidates.filter { candidate in
-            candidate.name != me.name && isLinked(candidate.name)
-                && !backups.contains { $0.name == candidate.name }
+            candidate.name != me && isLinked(candidate.name) && !backups.contains { $0.name == candidate.name }
         }
         let fast = eligible.filter { !isSlow($0) }
         if liveBackups.count + 1 < copies {
-            nextLearner(among: fast.isEmpty ? eligible : fast, for: primary).map {
-                ledgers[index].primary.addLearner($0)
-            }
+            if let learner = nextLearner(among: fast.isEmpty ? eligible : fast) { primary.addLearner(learner) }
         } else if liveBackups.count(where: { !isSlow($0) }) + 1 < copies {
-            nextLearner(among: fast, for: primary).map { ledgers[index].primary.addLearner($0) }
+            if let learner = nextLearner(among: fast) { primary.addLearner(learner) }
         }
     }
 
-    private func nextLearner<Action>(among eligible: [StoreHolder], for primary: LedgerPrimary<Action>) -> StoreHolder?
-    {
+    private func nextLearner(among eligible: [StoreHolder]) -> StoreHolder? {
         let failed = primary.failedLearners
         // Prefer a recently removed replica, which has little to catch up on.
         let untried = eligible.filter { !failed.contains($0.name) }

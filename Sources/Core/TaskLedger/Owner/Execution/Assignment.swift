@@ -1,0 +1,65 @@
+public import ApusPrimitives
+
+/// A task that an executor may run under a fencing token.
+public struct Assignment: Hashable, Sendable {
+    public var ledger: LedgerID
+    public var id: TaskID
+    public var token: FencingToken
+    public var spec: TaskSpec
+    /// Whether the task must run alone on its node, because it may have crashed other nodes.
+    public var isIsolated: Bool
+    /// The outcomes of the task's dependencies, in the order in which `spec` lists them.
+    public var parents: [ParentOutcome?]
+    /// The JSON checkpoint from an earlier attempt, or empty if there is none.
+    public var checkpoint: [UInt8]
+    /// Whether the process of an earlier attempt died. If the handler supports it, the task then runs in a subprocess.
+    public var isSuspect: Bool
+    /// The tasks and signals that earlier attempts of this run have waited for.
+    public var awaited: [Awaited] = []
+    /// Whether a failure of this attempt is final. Also false if the owner runs a release that does not send this flag.
+    public var isLastAttempt = false
+
+    public init(
+        ledger: LedgerID, id: TaskID, token: FencingToken, spec: TaskSpec, isIsolated: Bool,
+        parents: [ParentOutcome?] = [],
+        checkpoint: [UInt8] = [], isSuspect: Bool = false
+    ) {
+        self.isSuspect = isSuspect
+        self.ledger = ledger
+        self.id = id
+        self.token = token
+        self.spec = spec
+        self.isIsolated = isIsolated
+        self.parents = parents
+        self.checkpoint = checkpoint
+    }
+
+    public var attempt: AttemptID { AttemptID(ledger: ledger, id: id, token: token) }
+}
+
+extension Assignment {
+    /// Creates the assignment for the task's next attempt, with a fencing token from the primary's term.
+    init(nextAttemptOf record: TaskRecord, ledger: LedgerID, term: Term) {
+        self.init(
+            ledger: ledger, id: record.id,
+            token: FencingToken(run: record.run, term: term, attempt: record.attempts + 1),
+            spec: record.spec, isIsolated: record.isSuspectedPoison, parents: record.parents,
+            checkpoint: record.checkpoint,
+            isSuspect: record.interruptions > 0 || record.failure?.type == TaskFailure.processEnded)
+        awaited = record.awaited
+        isLastAttempt = !record.hasRetriesLeft
+    }
+}
+
+/// Identifies one attempt of one task.
+public struct AttemptID: Hashable, Sendable {
+    public var ledger: LedgerID
+    public var id: TaskID
+    public var token: FencingToken
+
+    public init(ledger: LedgerID, id: TaskID, token: FencingToken) {
+        self.ledger = ledger
+        self.id = id
+        self.token = token
+    }
+}

@@ -1,0 +1,90 @@
+public import ApusPrimitives
+
+/// Read-only searches and statistics over all ledgers of an owner. Each search is in the file of its state, such as
+/// `TaskSearch`.
+///
+/// Get a new inspector from `TaskOwner.inspector` for each call, and never store one: it shares the owner's buffers, so
+/// the owner's next change would have to copy them.
+public struct LedgerInspector {
+    let ledgers: [OwnedLedger]
+    let settings: TaskOwner.Settings
+    let counters: TaskOwner.Counters
+    let uncommittedOutcomes: Set<TaskID>
+
+    func task(_ id: TaskID) -> TaskRecord? { ledgers.find(id) { $0 }?.value }
+
+    /// Returns whether a finished task's outcome is committed, so that clients may see it (rule R5).
+    func isOutcomeVisible(_ record: TaskRecord) -> Bool {
+        !uncommittedOutcomes.contains(record.id) && !ledgers.awaitsRecoveryScan(record)
+    }
+
+    public var outcomeSummary: OutcomeSummary {
+        OutcomeSummary(
+            count: ledgers.reduce(0) { $0 + $1.primary.state.outcomeCount },
+            cost: ledgers.reduce(0) { $0 + $1.primary.state.outcomeCost }, evictedEarly: counters.outcomesEvictedEarly)
+    }
+
+    public var deadLetterSummary: DeadLetterSummary {
+        let oldest = ledgers.compactMap(\.retention.deadLetters.first?.failedAt).min()
+        return DeadLetterSummary(
+            count: ledgers.reduce(0) { $0 + $1.primary.state.deadLetterCount },
+            cost: ledgers.reduce(0) { $0 + $1.primary.state.deadLetterCost }, oldest: oldest,
+            dropped: counters.deadLettersEvicted)
+    }
+
+    public var keySummary: KeySummary {
+        KeySummary(
+            count: ledgers.reduce(0) { $0 + $1.primary.state.keys.count },
+            bytes: ledgers.map(\.primary.state.keys.cost).max() ?? 0, limit: settings.maxKeyBytes)
+    }
+
+    /// Returns the number of tasks in each queue, indexed by the raw value of their status and sorted by queue.
+    public func statusCountsByQueue() -> [(queue: String, counts: [Int])] {
+        var total: [String: [Int]] = [:]
+        for owned in ledgers {
+            for (queue, counts) in owned.primary.state.statusCountsByQueue {
+                total[queue] = total[queue].map { zip($0, counts).map(+) } ?? counts
+            }
+        }
+        return total.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
+    }
+
+    /// Returns the specs of the tasks that `holder` has started and not finished.
+    public func startedTasks(by holder: NodeID) -> [TaskSpec] {
+        ledgers.flatMap { $0.primary.state.startedTasks(by: holder) }
+    }
+
+    /// The detached results of this node's completed tasks, sorted by ledger and task ID, for checking their holders.
+    public var detachedResults: [(id: ResultID, result: DetachedResult)] {
+        ledgers.flatMap { owned in
+            owned.primary.state.detached.sorted().compactMap { owned.primary.state[$0]?.detachedResult }
+        }
+    }
+
+    /// The finished tasks that this node keeps, excluding dead letters, and the number that it had to evict early.
+    public struct OutcomeSummary: Sendable, Hashable {
+        public var count: Int
+        public var cost: Int
+        /// Outcomes evicted before their `result_ttl` and not stored in the registry. Counted since the process
+        /// started.
+        public var evictedEarly: UInt64
+    }
+
+    /// The dead letters that this node keeps, and the number that it had to evict.
+    public struct DeadLetterSummary: Sendable, Hashable {
+        public var count: Int
+        public var cost: Int
+        /// When the oldest dead letter failed.
+        public var oldest: Timestamp?
+        /// The number of dead letters evicted because of the limits since the process started.
+        public var dropped: UInt64
+    }
+
+    /// Statistics about the idempotency keys in this node's ledgers.
+    public struct KeySummary: Sendable, Hashable {
+        public var count: Int
+        /// The approximate bytes of the keys in the fullest ledger. `limit` applies to each ledger.
+        public var bytes: Int
+        public var limit: Int
+    }
+}

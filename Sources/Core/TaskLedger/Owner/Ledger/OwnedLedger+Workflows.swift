@@ -1,0 +1,91 @@
+import ApusPrimitives
+
+/// Reads the ledger's workflows from the task records and `WorkflowTable`. `TaskOwner+Workflows.swift` advances them.
+extension OwnedLedger {
+    func isUnfinishedWorkflow(_ root: TaskID) -> Bool {
+        primary.state.status(of: root)?.isFinal == false
+    }
+
+    /// Returns a workflow's tasks outside of groups, sorted by ID. Includes only the compensations and callbacks of the
+    /// current run.
+    func members(of root: TaskRecord) -> [TaskRecord] {
+        (workflows[root.id]?.members ?? []).sorted().compactMap { primary.state[$0] }
+            .filter { !$0.spec.isEnqueuedByWorkflow || $0.spec.round == root.run - 1 }
+    }
+
+    func stepCount(of root: TaskRecord) -> UInt32 {
+        let grouped = workflows[root.id]?.groups.reduce(0) { $0 + $1.members.count } ?? 0
+        return UInt32(clamping: grouped + members(of: root).count { $0.spec.workflow?.isStep == true })
+    }
+
+    /// Returns one unsuccessful step from each group that has any.
+    func groupFailures(of root: TaskID) -> [TaskRecord] {
+        (workflows[root]?.groups ?? []).compactMap(\.failure).compactMap {
+            primary.state[$0]
+        }
+    }
+
+    /// Returns the root, its tasks and a sample of each group. Returns nil until the recovery scan is complete.
+    func workflowRecords(_ root: TaskID) -> [TaskRecord]? {
+        guard var record = primary.state[root], record.spec.isWorkflow,
+            !recovery.isScanning
+        else {
+            return nil
+        }
+        let members = members(of: record)
+        guard let groups = workflows[root]?.groups, !groups.isEmpty else { return [record] + members }
+        record.groups = groups.map(\.counts)
+        let samples = groups.flatMap(\.samples).compactMap { primary.state[$0] }
+        return [record] + (members + samples).sorted { $0.id < $1.id }
+    }
+
+    /// Returns the lists of steps whose outcomes a join step or a callback receives.
+    func parentLists(of task: TaskRecord, in root: TaskRecord) -> [SortedChunks<TaskID>] {
+        let groups = workflows[root.id]?.groups ?? []
+        if let name = task.spec.join?.group { return groups.filter { $0.name == name }.map(\.members) }
+        let steps = members(of: root).filter { $0.spec.workflow?.isStep == true && !$0.spec.isGate }
+        let (parents, joined) = (Set(steps.flatMap(\.spec.dependencies.parents)), steps.map(\.spec.join?.group))
+        var leaves = SortedChunks<TaskID>()
+        for step in steps where !parents.contains(step.id) { leaves.insert(step.id) }
+        return [leaves] + groups.filter { !joined.contains($0.name) }.map(\.members)
+    }
+
+    /// Returns the end time to record for a task, adjusted so that end times follow the order of its workflow's
+    /// entries.
+    @inline(__always)
+    func endTime(of record: TaskRecord, _ timestamp: Timestamp) -> Timestamp {
+        guard let part = record.spec.workflow else { return timestamp }
+        let latest = workflows[part.workflow]?.latestEndMilliseconds ?? .min
+        let isCompensation = if case .compensation = part.role { true } else { false }
+        let isOrdered =
+            isCompensation || part.compensation != nil && (record.attempts > 0 || record.spec.isExternalWait)
+        return Timestamp(milliseconds: max(timestamp.milliseconds, latest &+ (isOrdered ? 1 : 0)))
+    }
+
+    /// Returns the workflow that a manual retry of this step retries, or nil if the step can only be retried alone.
+    func workflowToRetry(for step: TaskRecord) -> TaskRecord? {
+        guard step.status.isFinal, step.status != .completed, let part = step.spec.workflow, part.isStep,
+            !step.spec.isSubscriptionTask, let root = primary.state[part.workflow]
+        else { return nil }
+        // Once a nested workflow has failed, the outer one may have run its compensations.
+        if root.status == .failed { return step.spec.saga == .outerWorkflow ? nil : root }
+        return !root.status.isFinal && root.spec.plan?.pausesOnFailure == true ? root : nil
+    }
+
+    /// Returns whether a compensation may have undone the work that this step builds on.
+    func mayBeCompensated(_ step: TaskRecord, _ root: TaskRecord?) -> Bool {
+        guard let root, step.spec.saga != .outerWorkflow else { return step.spec.saga != nil }
+        guard root.status != .completed else { return false }
+        return step.spec.saga != nil || members(of: root).contains { $0.spec.workflow?.compensation != nil }
+    }
+
+    /// Removes a workflow's root or one of its tasks from the indexes. Call this before the record is evicted.
+    mutating func removeFromWorkflowIndex(_ id: TaskID, root: TaskID) {
+        if root == id {
+            workflows.removeWorkflow(id)
+            retention.removeWorkflow(id, in: primary.state)
+        } else if let record = primary.state[id] {
+            workflows.remove(record, of: root)
+        }
+    }
+}

@@ -1,0 +1,199 @@
+import ApusPrimitives
+
+/// One ledger for which this node is the primary: its replicated log and task records, and the in-memory state that is
+/// derived from them.
+///
+/// Each new term creates a new value, and the recovery scan rebuilds the derived state. Task entries must be appended
+/// through `TaskOwner.record`, which also updates the state that all ledgers share.
+///
+/// The value holds dozens of buffers, so always mutate it in place: while a copy exists, the next change duplicates the
+/// buffer that it touches. Read-only methods on the per-task path are `@inline(__always)`, because a call on an array
+/// element would otherwise retain and release every buffer.
+struct OwnedLedger: Sendable {
+    var primary: LedgerPrimary<CommitAction>
+    var recovery: LedgerRecovery
+    var retention = RetentionIndex()
+    var workflows = WorkflowTable()
+    private(set) var shards: LedgerShards
+    /// Whether outcomes are written to a registry.
+    let hasRegistry: Bool
+    /// Whether the ledger was created for this node and receives its new tasks. Other ledgers only drain.
+    private(set) var isHome: Bool
+    /// Whether the ledger keeps its outcomes although it was created for another node.
+    private(set) var retainsOutcomes: Bool
+    /// The end of the fencing delay, during which none of the ledger's tasks start (rule R3). Nil if the ledger is not
+    /// fenced.
+    private(set) var fencedUntil: Instant?
+    /// Actions that wait for the end of the fencing delay.
+    private(set) var withheldActions: [CommitAction] = []
+    /// The timers of the ledger's tasks. See `TaskOwner+Timers.swift`.
+    private(set) var timers = SortedChunks<TaskTimer>()  // Bound: one entry per unfinished task.
+    /// The number of the ledger's tasks in the ready queue, even while the ledger is fenced.
+    private(set) var readyCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
+    /// Attempts whose duplicate outcome was already counted.
+    private var countedDuplicates: Set<AttemptID> = []  // Bound: `Limits.rememberedEvictions`.
+    /// The view in which the ledger was reported as drained.
+    private var drainedInView: UInt64?
+
+    /// Makes this node's copy of a ledger the primary in the role's term, and prepares the recovery scan.
+    init(
+        _ copy: LedgerCopy, role: LedgerRole, viewNumber: UInt64, settings: TaskOwner.Settings, at now: Instant,
+        formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant?
+    ) {
+        primary = LedgerPrimary(copy, term: role.term, viewNumber: viewNumber, tasksPerPart: settings.tasksPerStep)
+        primary.install(viewNumber: viewNumber, backups: role.backups)
+        primary.whenCommitted(.inherited)
+        recovery = LedgerRecovery(upTo: primary.state.tasks.newest, at: now, formerHolderDeadline: formerHolderDeadline)
+        shards = LedgerShards(role)
+        hasRegistry = settings.hasRegistry
+        isHome = role.isHome
+        retainsOutcomes = role.retainsOutcomes
+        fencedUntil = role.fencedUntil.flatMap { $0 > now ? $0 : nil }
+    }
+
+    // MARK: Views and maintenance
+
+    /// Applies a later view in which the ledger keeps its term. Cancels any shard handover in progress.
+    mutating func install(_ role: LedgerRole, viewNumber: UInt64) {
+        primary.install(viewNumber: viewNumber, backups: role.backups)
+        isHome = role.isHome
+        retainsOutcomes = role.retainsOutcomes
+        shards = LedgerShards(role)
+    }
+
+    mutating func advanceRecoveryScan() -> RecoveryScan.Step { recovery.advanceScan(in: primary.state) }
+
+    /// Whether the ledger was reported as drained. The next view may delete it, so it accepts nothing more in this view.
+    var mayBeDeleted: Bool { drainedInView == primary.viewNumber }
+
+    /// Emits `drained` if the ledger was created for another node, and has neither tasks nor key shards left.
+    mutating func reportIfDrained(into effects: inout [OwnerEffect]) {
+        guard !isHome, primary.state.tasks.isEmpty, shards.isEmpty else { return }
+        drainedInView = primary.viewNumber
+        effects.append(.drained(primary.id, primary.term, view: primary.viewNumber))
+    }
+
+    /// Returns whether the ledger needs no maintenance.
+    func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
+        (isHome || retainsOutcomes) && !shards.hasMoves && retention.unwrittenCount == 0 && !recovery.hasPostponedTails
+            && !retention.hasReleasedSteps && primary.state.unfinishedCount == 0 && primary.isIdle(isLinked: isLinked)
+    }
+
+    // MARK: Shard handover
+
+    /// Starts a shard handover if the view requires one, or performs its next step.
+    mutating func advanceHandover(into effects: inout [OwnerEffect]) {
+        shards.advanceHandover(&primary, into: &effects)
+    }
+
+    mutating func handleShardsFrozen(view: UInt64) { shards.startShipping(primary.state.keys, view: view) }
+
+    mutating func handleShipmentResult(isBound: Bool, view: UInt64, into effects: inout [OwnerEffect]) {
+        // The next maintenance tick retries a failed shipment.
+        if shards.endShipment(isBound: isBound, keys: primary.state.keys, view: view) {
+            advanceHandover(into: &effects)
+        }
+    }
+
+    // MARK: Fencing delay
+
+    /// Queues an action until all current entries are committed. An action that clients or the registry can observe
+    /// also waits for the end of the fencing delay. Inherited state is not withheld, because it may already have been
+    /// visible.
+    mutating func deferUntilVisible(_ action: CommitAction) {
+        switch action {
+        case .ended, .accepted, .markDirty:
+            guard fencedUntil == nil else { return withheldActions.append(action) }
+        case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited: break
+        }
+        primary.whenCommitted(action)
+    }
+
+    /// Moves the end of the fencing delay to an earlier time. Never starts or extends a delay.
+    mutating func shortenFencingDelay(to until: Instant) { fencedUntil = fencedUntil.map { min($0, until) } }
+
+    /// Ends the fencing delay and queues the withheld actions. Returns false if there is no delay, or if it continues.
+    mutating func endFencingDelayIfElapsed(at now: Instant) -> Bool {
+        guard let until = fencedUntil, until <= now else { return false }
+        fencedUntil = nil
+        for action in withheldActions { primary.whenCommitted(action) }
+        withheldActions = []
+        return true
+    }
+
+    // MARK: Timers
+
+    /// Sets a timer for a task. One timer serves all of the task's deadlines at that time.
+    mutating func setTimer(at time: Instant, for id: TaskID) {
+        let timer = TaskTimer(at: time, id: id)
+        if timers.position(of: timer) == nil { timers.insert(timer) }
+    }
+
+    mutating func removeTimer(at time: Instant, for id: TaskID) { timers.remove(TaskTimer(at: time, id: id)) }
+
+    mutating func popDueTimer(at now: Instant) -> TaskTimer? {
+        guard let timer = timers.first, timer.at <= now else { return nil }
+        return timers.popFirst()
+    }
+
+    // MARK: Attempts
+
+    mutating func adjustReadyCount(_ change: Int, of queue: String) {
+        let count = (readyCountByQueue[queue] ?? 0) + change
+        invariant(count >= 0, "a ledger's ready count is never negative")
+        readyCountByQueue[queue] = count == 0 ? nil : count
+    }
+
+    @inline(__always)
+    func makeAssignment(_ record: TaskRecord) -> Assignment {
+        Assignment(nextAttemptOf: record, ledger: primary.id, term: primary.term)
+    }
+
+    /// Remembers a report that is a second outcome, and returns whether it has not been counted before.
+    ///
+    /// A resend of the winning report is not a duplicate, nor is an attempt that did not finish the task. A duplicate
+    /// is resent until it is settled, but counts once.
+    mutating func registerDuplicate(_ report: AttemptReport, of final: FencingToken?) -> Bool {
+        switch report.outcome {
+        case .stopped, .released, .suspended: return false
+        case .completed, .failed:
+            guard final != report.attempt.token else { return false }
+            if countedDuplicates.count >= Limits.rememberedEvictions {
+                countedDuplicates.removeAll()
+            }
+            return countedDuplicates.insert(report.attempt).inserted
+        }
+    }
+}
+
+/// A time at which the owner must check one of a task's deadlines.
+struct TaskTimer: Ordered, Comparable {
+    var at: Instant
+    var id: TaskID
+
+    var key: TaskTimer { self }
+    static func < (a: TaskTimer, b: TaskTimer) -> Bool { (a.at, a.id) < (b.at, b.id) }
+}
+
+/// Lookups across all ledgers of a node.
+extension [OwnedLedger] {
+    var isRecovering: Bool { contains { $0.recovery.isScanning } }
+
+    /// Finds a task with a single lookup, and returns its ledger's index and the value that `read` extracts from its
+    /// record.
+    @inline(__always)
+    func find<Value>(_ id: TaskID, _ read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
+        let tag = id.ledgerTag
+        let guess = firstIndex { TaskID.tag(of: $0.primary.id) == tag }
+        if let guess, let value = self[guess].primary.state.tasks.withRecord(id, read) { return (guess, value) }
+        for index in indices where index != guess {
+            if let value = self[index].primary.state.tasks.withRecord(id, read) { return (index, value) }
+        }
+        return nil
+    }
+
+    /// Returns whether the task is inherited, and the recovery scan of its ledger has not reached it.
+    func awaitsRecoveryScan(_ record: TaskRecord) -> Bool {
+        isRecovering && find(record.id, { _ in () }).map { self[$0.index].recovery.awaitsScan(record) } ?? false
+    }
+}

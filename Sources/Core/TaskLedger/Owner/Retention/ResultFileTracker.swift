@@ -1,0 +1,37 @@
+import ApusPrimitives
+
+/// An owner's state about detached results, which nodes store as files outside the ledger (see `TaskResult`).
+///
+/// A node that stores a result checks with the owner whether the result is needed, and deletes it otherwise. An
+/// uncommitted entry must therefore never make a result obsolete: a failover could undo the entry, which would restore
+/// the task or its former holders.
+struct ResultFileTracker: Sendable {
+    var quota = TaskOwner.FileQuota()
+    private(set) var changeCount = 0
+    /// For each task, the number of uncommitted entries that change which nodes must store its result.
+    private(set) var unsettled: [TaskID: Int] = [:]  // Bound: one entry per uncommitted ledger entry.
+
+    func isSettled(_ id: TaskID) -> Bool { unsettled[id] == nil }
+
+    mutating func recordChange() { changeCount += 1 }
+
+    mutating func markUnsettled(_ id: TaskID) { unsettled[id, default: 0] += 1 }
+
+    /// Records that one of the task's unsettling entries was committed, or that its ledger was lost.
+    mutating func markSettled(_ id: TaskID) {
+        let count = (unsettled[id] ?? 0) - 1
+        invariant(count >= 0, "a result is settled once for each entry that unsettled it")
+        unsettled[id] = count > 0 ? count : nil
+    }
+}
+
+extension LedgerEvent {
+    /// Returns whether the event may allow a node to delete a result file.
+    func releasesResultHolders(wasDetached: Bool) -> Bool {
+        switch self {
+        case .resultMoved: true
+        case .evicted, .retried: wasDetached
+        default: false
+        }
+    }
+}

@@ -1,0 +1,127 @@
+public import ApusPrimitives
+
+/// The length of a ledger's log when its entries were passed to the journal.
+public struct DurabilityMark: Hashable, Sendable {
+    public var ledger: LedgerID
+    public var term: Term
+    public var sequence: UInt64
+
+    public init(ledger: LedgerID, term: Term, sequence: UInt64) {
+        self.ledger = ledger
+        self.term = term
+        self.sequence = sequence
+    }
+}
+
+/// The commit path: passes new entries to the journal and the replicas, handles their acknowledgements, and performs the
+/// actions that waited for a commit (rule R5).
+extension TaskOwner {
+    /// Removes and returns the records that must be journaled before they can commit. Call this once per turn, before
+    /// `flush`.
+    public mutating func takeUnwritten() -> [JournalRecord] {
+        var records = recordsOfLostLedgers
+        recordsOfLostLedgers.removeAll()
+        for index in ledgers.indices {
+            let entries = ledgers[index].primary.takeUnwritten()
+            guard !entries.isEmpty else { continue }
+            records.append(
+                .entries(ledgers[index].primary.id, .held, entries, committed: ledgers[index].primary.committed))
+        }
+        return records
+    }
+
+    /// The log length of each ledger that has entries which are not durable yet. Pass the marks to `markDurable` once
+    /// the journal has synced all records written so far.
+    public var awaitingDurability: [DurabilityMark] {
+        ledgers.lazy.filter(\.primary.awaitsDurability).map { owned in
+            DurabilityMark(
+                ledger: owned.primary.id, term: owned.primary.term, sequence: owned.primary.copy.last.sequence)
+        }
+    }
+
+    public mutating func markDurable(_ marks: [DurabilityMark]) {
+        for mark in marks {
+            guard let index = index(of: mark.ledger), ledgers[index].primary.term == mark.term else { continue }
+            ledgers[index].primary.markDurable(upTo: mark.sequence)
+        }
+    }
+
+    /// Performs the actions whose entries are committed. Call this with `flush` after handling any event.
+    public mutating func applyCommittedActions(into effects: inout [OwnerEffect]) {
+        for index in ledgers.indices {
+            for action in ledgers[index].primary.takeCommitted() {
+                switch action {
+                case .accepted(let request): effects.append(.accepted(request: request))
+                case .start(let assignment):
+                    slots.endReservation()
+                    effects.append(.start(assignment))
+                case .grant(let assignments, let thief): effects.append(.grant(assignments, to: thief))
+                case .shardsFrozen(let view): ledgers[index].handleShardsFrozen(view: view)
+                case .resultSettled(let id): resultFiles.markSettled(id)
+                case .inherited: ledgers[index].recovery.markInheritedEntriesCommitted()
+                case .markDirty(let root): dirtyWorkflows.insert(root)
+                case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
+                case .ended(let id):
+                    uncommittedOutcomes.remove(id)
+                    // A client may have retried the task by now.
+                    guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
+                    effects.append(.ended(record))
+                    parents.handleLocalOutcome(id)
+                    if record.spec.workflow != nil { handleWorkflowTaskOutcome(record, in: index) }
+                    queueCallback(of: record)
+                    if record.spec.hasExtendedFields {
+                        ledgers[index].updateUniqueKey(afterOutcomeOf: record, limits: settings.retention)
+                    }
+                    if !settings.hasRegistry { handleOutcomeStored(id, under: record.resultToken) }
+                }
+            }
+        }
+        invariant(readyCount <= scheduler.ready.count, "every task that is counted as ready is in the ready queue")
+    }
+
+    /// Whether `takeUnwritten`, `flush` or `applyCommittedActions` may have work to do.
+    public var hasPendingWork: Bool {
+        !recordsOfLostLedgers.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasPendingWork }
+    }
+
+    /// Whether another `flush` would send more chunks of a full copy.
+    public var hasMoreToCopy: Bool { ledgers.contains(where: \.primary.hasMoreToCopy) }
+
+    /// Sends new entries to the replicas. Call this once at the end of each turn of the event loop.
+    ///
+    /// - Parameter copies: Whether to also send one chunk of a full copy.
+    public mutating func flush(
+        isLinked: (NodeName) -> Bool, copies: Bool = true, into effects: inout [OwnerEffect]
+    ) {
+        var replication: [ReplicationEffect] = []
+        var parts = copies ? 1 : 0
+        for index in ledgers.indices {
+            ledgers[index].primary.flush(isLinked: isLinked, parts: &parts, into: &replication)
+        }
+        effects.append(contentsOf: replication.map(OwnerEffect.replicate))
+    }
+
+    public mutating func handle(
+        _ reply: ReplicaReply, of ledger: LedgerID, from name: NodeName, epoch: UInt32, at now: Instant,
+        into effects: inout [OwnerEffect]
+    ) {
+        guard let index = index(of: ledger) else { return }
+        var replication: [ReplicationEffect] = []
+        let action = ledgers[index].primary.handle(reply, from: name, epoch: epoch, at: now, into: &replication)
+        effects.append(contentsOf: replication.map(OwnerEffect.replicate))
+        switch action {
+        case .none: break
+        case .adopt(let tail): adopt(tail, into: ledger, at: now, effects: &effects)
+        case .sealed: stepDown(ledger, into: &effects)
+        }
+    }
+
+    public mutating func handleRequestFailure(of ledger: LedgerID, to name: NodeName, epoch: UInt32, at now: Instant) {
+        guard let index = index(of: ledger) else { return }
+        ledgers[index].primary.handleRequestFailure(to: name, epoch: epoch, at: now)
+    }
+
+    public mutating func handleLinkDown(_ name: NodeName, at now: Instant) {
+        for index in ledgers.indices { ledgers[index].primary.handleLinkDown(name, at: now) }
+    }
+}

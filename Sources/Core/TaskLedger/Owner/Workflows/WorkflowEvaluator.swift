@@ -1,0 +1,175 @@
+import ApusPrimitives
+
+/// Evaluates one workflow once, and records the resulting entries. `TaskOwner+Workflows.swift` lists the rules.
+struct WorkflowEvaluator {
+    let root: TaskID
+    let plan: WorkflowPlan
+    let index: Int
+    let now: Instant
+    let timestamp: Timestamp
+    let microseconds: UInt64
+
+    func evaluate(on owner: inout TaskOwner) {
+        guard let record = owner.ledgers[index].primary.state[root] else { return }
+        let members = owner.ledgers[index].members(of: record)
+        let steps = members.filter { $0.spec.workflow?.isStep == true }
+        let ended = Set(members.filter { $0.status.isFinal && owner.isVisible($0) }.map(\.id))
+        let hasEnded = { (record: TaskRecord) in ended.contains(record.id) }
+        let tolerated = toleratedFailures(steps)
+        let failed =
+            steps.filter { hasEnded($0) && $0.status != .completed && !tolerated.contains($0.id) }
+            + owner.ledgers[index].groupFailures(of: root).filter { !isTolerated(inGroup: $0, steps) }
+        var isStopping = record.failedBy != nil || record.isCancelRequested
+        if !isStopping, plan.stopsOnFailure, let first = failed.min(by: { finishedEarlier($0, than: $1) }) {
+            owner.record(.workflowFailing(root, by: first.id, at: timestamp), in: index)
+            isStopping = true
+        }
+        if isStopping {
+            for step in steps where !step.status.isFinal && step.lease == nil {
+                owner.terminate(step, as: .cancelled, in: index, timestamp)
+            }
+            owner.cancelGroupSteps(of: root, in: index, timestamp)
+        } else {
+            owner.resolveGroupJoins(steps, of: root, in: index, timestamp)
+        }
+        let groups = owner.ledgers[index].workflows[root]?.groups ?? []
+        guard steps.allSatisfy(hasEnded), groups.allSatisfy(\.isComplete) else { return }
+        let isFailed = record.failedBy != nil || !failed.isEmpty
+        if isFailed, plan.pausesOnFailure, !record.isCancelRequested { return }
+        if isFailed, !advanceCompensations(steps, members, hasEnded, on: &owner) { return }
+        guard advanceCallbacks(steps, members, isFailed, hasEnded, on: &owner) else { return }
+        finishWorkflow(record, members, failed, isFailed, on: &owner)
+    }
+
+    private func finishedEarlier(_ a: TaskRecord, than b: TaskRecord) -> Bool {
+        (a.finishedAt?.milliseconds ?? .max, a.id) < (b.finishedAt?.milliseconds ?? .max, b.id)
+    }
+
+    private func isTolerated(inGroup failed: TaskRecord, _ steps: [TaskRecord]) -> Bool {
+        let joins = steps.compactMap(\.spec.join).filter { $0.group == failed.spec.group }
+        return !joins.isEmpty && joins.allSatisfy { $0.timeoutMilliseconds != nil && $0.onFailure == .run }
+    }
+
+    private func toleratedFailures(_ steps: [TaskRecord]) -> Set<TaskID> {
+        var children: [TaskID: [TaskRecord]] = [:]
+        for step in steps {
+            for parent in step.spec.dependencies.parents { children[parent, default: []].append(step) }
+        }
+        guard steps.contains(where: { $0.spec.dependencies.needed != nil }) else { return [] }
+        var tolerated: Set<TaskID> = []
+        var count = -1
+        while tolerated.count > count {
+            count = tolerated.count
+            for step in steps {
+                guard let dependents = children[step.id] else { continue }
+                let isToleratedByAll = dependents.allSatisfy {
+                    $0.spec.dependencies.needed != nil || tolerated.contains($0.id)
+                }
+                if isToleratedByAll { tolerated.insert(step.id) }
+            }
+        }
+        return tolerated
+    }
+
+    /// Accepts the next compensation if the previous one has finished, and returns whether all compensations have
+    /// finished.
+    private func advanceCompensations(
+        _ steps: [TaskRecord], _ members: [TaskRecord], _ hasEnded: (TaskRecord) -> Bool,
+        on owner: inout TaskOwner
+    ) -> Bool {
+        let completed = steps.filter { $0.status == .completed && $0.spec.workflow?.compensation != nil }
+        for step in completed.sorted(by: { finishedEarlier($1, than: $0) }) {
+            guard let followUp = step.spec.workflow?.compensation else { continue }
+            if let known = members.first(where: { $0.spec.workflow?.role == .compensation(step.id) }) {
+                guard hasEnded(known) else { return false }
+                continue
+            }
+            acceptFollowUp(
+                followUp, ref: step.spec.workflow?.ref ?? "", .compensation(step.id), after: [step.id], on: &owner)
+            return false
+        }
+        return true
+    }
+
+    /// Accepts the callbacks that match the workflow's outcome, and returns whether all of them have finished.
+    private func advanceCallbacks(
+        _ steps: [TaskRecord], _ members: [TaskRecord], _ isFailed: Bool, _ hasEnded: (TaskRecord) -> Bool,
+        on owner: inout TaskOwner
+    ) -> Bool {
+        let parents = Set(steps.flatMap(\.spec.dependencies.parents))
+        let leaves = steps.map(\.id).filter { !parents.contains($0) }.prefix(Limits.dependencies)
+        var isComplete = true
+        for callback in plan.callbacks
+        where callback.occasion == .always || (callback.occasion == .failure) == isFailed {
+            if let known = members.first(where: { $0.spec.workflow?.role == .callback(callback.occasion) }) {
+                if !hasEnded(known) { isComplete = false }
+            } else {
+                acceptFollowUp(
+                    callback.followUp, ref: callback.occasion.name, .callback(callback.occasion),
+                    after: Array(leaves), on: &owner)
+                isComplete = false
+            }
+        }
+        return isComplete
+    }
+
+    private func acceptFollowUp(
+        _ followUp: FollowUp, ref: String, _ role: WorkflowPart.Role, after parents: [TaskID],
+        on owner: inout TaskOwner
+    ) {
+        var spec = TaskSpec(
+            type: followUp.type, payload: followUp.payload, priority: followUp.priority, queue: followUp.queue,
+            retry: followUp.retry, timeout: followUp.timeout,
+            dependencies: TaskDependencies(parents: parents, onFailure: .run))
+        spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
+        let workflow = owner.ledgers[index].primary.state[root]
+        spec.round = (workflow?.run ?? 1) - 1
+        // The task holds copies of its parents' results, so it must not be kept longer than the workflow.
+        spec.resultTTL = min(spec.resultTTL, workflow?.spec.resultTTL ?? .max)
+        if case .callback = role, owner.ledgers[index].workflows[root]?.groups.isEmpty == false {
+            spec.join = TaskSpec.Join(group: nil, onFailure: .run)
+        }
+        let id = owner.ids.next(for: owner.ledgers[index].primary.id, microseconds: microseconds)
+        owner.record(
+            .accepted(Acceptance(id: id, spec: spec, enqueuedAt: now, due: nil, expires: nil)), in: index)
+    }
+
+    private func finishWorkflow(
+        _ record: TaskRecord, _ members: [TaskRecord], _ failed: [TaskRecord], _ isFailed: Bool,
+        on owner: inout TaskOwner
+    ) {
+        let status: TaskStatus = !isFailed ? .completed : record.isCancelRequested ? .cancelled : .failed
+        let first =
+            record.failedBy.flatMap { owner.ledgers[index].primary.state[$0] }
+            ?? failed.min { finishedEarlier($0, than: $1) }
+        var message = first.map { step in
+            "step \"\(step.spec.workflow?.ref ?? "")\" (\(step.id)) \(step.status == .cancelled ? "was cancelled" : step.status.name)"
+                + (step.failure.map { ": \($0.type)" } ?? "")
+        }
+        let failedCompensations = members.filter { member in
+            guard case .compensation? = member.spec.workflow?.role else { return false }
+            return member.status != .completed
+        }
+        if !failedCompensations.isEmpty {
+            message =
+                (message ?? "") + "; not compensated: "
+                + failedCompensations.prefix(20).map { $0.spec.workflow?.ref ?? "" }.joined(separator: ", ")
+        }
+        let failure =
+            !isFailed
+            ? nil
+            : TaskFailure(
+                type: failedCompensations.isEmpty ? "step_failed" : "compensation_failed",
+                message: message ?? "the workflow was cancelled", isRetryable: false)
+        let at = owner.ledgers[index].endTime(of: record, timestamp)
+        // The tasks of a topic message are independent, so each is retried on its own. A nested workflow that was
+        // cancelled continues when its starting task is retried.
+        let isRetryable =
+            status == .failed && !members.contains(where: \.spec.isSubscriptionTask)
+            || status == .cancelled && record.spec.startingTask != nil
+        // The retry of a failed callback reads the results of the steps.
+        let keepsSteps = isRetryable || members.contains { $0.isDeadLetter && $0.spec.hasPagedParents }
+        let steps = keepsSteps ? owner.ledgers[index].stepCount(of: record) : 0
+        owner.record(.workflowEnded(root, status, failure, at: at, steps: steps), in: index, then: .ended(root))
+    }
+}

@@ -1,0 +1,31 @@
+/// The settings of one queue that an owner enforces.
+public struct QueueRules: Hashable, Sendable {
+    /// Whether the queue is paused, so that none of its tasks start or are granted.
+    public var isPaused: Bool
+    /// The queue's share of the starts while several queues have ready tasks of the same priority. The default is 1.
+    public var weight: UInt16
+    /// The maximum number of the queue's unfinished tasks on this node, or nil if the queue has no limit.
+    public var maxLength: Int?
+    /// The maximum bytes (`TaskSpec.cost`) of the queue's unfinished tasks on this node, or nil if the queue has no
+    /// limit.
+    public var maxBytes: Int?
+    /// Whether the queue has a cluster-wide limit on starts per second.
+    public var hasRate: Bool
+    /// Whether the queue has a cluster-wide limit on running tasks.
+    public var hasConcurrency: Bool
+
+    public init(
+        isPaused: Bool = false, weight: UInt16 = 1, maxLength: Int? = nil, maxBytes: Int? = nil, hasRate: Bool = false,
+        hasConcurrency: Bool = false
+    ) {
+        self.isPaused = isPaused
+        self.weight = weight
+        self.maxLength = maxLength
+        self.maxBytes = maxBytes
+        self.hasRate = hasRate
+        self.hasConcurrency = hasConcurrency
+    }
+
+    /// Whether each start needs a credit from the queue's home.
+    var isLimited: Bool { hasRate || hasConcurrency }
+}
