@@ -4,7 +4,6 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ApusWebServer
-import DequeModule
 
 /// Polls the cluster's live statistics while any client is connected, and broadcasts the resulting events. One poll
 /// serves all clients.
@@ -29,11 +28,7 @@ final class EventHub: @unchecked Sendable {
     private var reportedAt = Instant.zero
     private var warnings: [String] = []
     private var lastEventNumber: UInt64 = 0
-    /// Recent events, excluding samples, for clients that reconnect and resume.
-    private var replayBuffer: Deque<(at: Instant, event: StreamEvent)> = []
-    private var replayBytes = 0
-    /// The number of the last event that was evicted from `replayBuffer`.
-    private var lastEvictedNumber: UInt64 = 0
+    private var replayBuffer = EventReplayBuffer()
     /// The newest state event of each kind, for newly connected clients.
     private var latestStates: [StreamEvent.Kind: StreamEvent] = [:]  // Bound: one entry per event kind.
     private lazy var follower = TaskFollower(service, on: scheduler) { [weak self] id, document in
@@ -123,8 +118,7 @@ final class EventHub: @unchecked Sendable {
     /// Returns the stored events after event `number`. Nil if the replay buffer does not reach back that far, or the
     /// number is unknown.
     private func missedEvents(since number: UInt64) -> [StreamEvent]? {
-        guard (lastEvictedNumber...self.lastEventNumber).contains(number) else { return nil }
-        return replayBuffer.lazy.map(\.event).filter { $0.number > number }
+        number <= lastEventNumber ? replayBuffer.events(after: number) : nil
     }
 
     private var byeEvent: StreamEvent {
@@ -207,21 +201,8 @@ final class EventHub: @unchecked Sendable {
     private func broadcast(_ kind: StreamEvent.Kind, _ put: (inout JSONObjectWriter<StreamEvent.Field>) -> Void) {
         let event = makeEvent(kind, put)
         if kind.isState { latestStates[kind] = event }
-        if kind != .sample { storeForReplay(event) }
+        if kind != .sample { replayBuffer.append(event, at: scheduler.now) }
         for client in clients.values { client.send(event) }
-    }
-
-    private func storeForReplay(_ event: StreamEvent) {
-        let now = scheduler.now
-        replayBuffer.append((now, event))
-        replayBytes += event.bytes.count
-        while let first = replayBuffer.first,
-            now - first.at > Limits.eventReplayWindow || replayBytes > Limits.eventReplayBytes
-        {
-            replayBytes -= first.event.bytes.count
-            lastEvictedNumber = first.event.number
-            replayBuffer.removeFirst()
-        }
     }
 }
 
@@ -247,7 +228,4 @@ extension Limits {
     static let fullReportInterval = Duration.seconds(10)
     /// How long polling continues after the last client has disconnected.
     static let eventIdleTimeout = Duration.seconds(10)
-    /// How long events are kept for clients that reconnect and resume.
-    static let eventReplayWindow = Duration.seconds(60)
-    static let eventReplayBytes = 4 << 20
 }
