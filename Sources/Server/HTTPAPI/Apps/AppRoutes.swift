@@ -6,8 +6,9 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let apps: [Route] = [
+/// The routes that manage app declarations.
+enum AppRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/apps", scope: .read,
             operation: Operation(
@@ -18,7 +19,7 @@ extension Route {
         Route(
             method: .get, path: "/api/apps/{app}", scope: .read,
             operation: Operation(
-                id: "getApp", summary: "Get an app's declaration.", parameters: [.app],
+                id: "getApp", summary: "Get an app's declaration.", parameters: [appParameter],
                 responses: [.init(status: 200, description: "The app.", schema: "App")],
                 problems: [.invalidInput, .notFound, .unavailable]),
             handler: { try await $0.handleGetApp($1) }),
@@ -29,7 +30,7 @@ extension Route {
                 summary:
                     "Apply an app's task types, queues and schedules atomically. Entries "
                     + "that are no longer declared are removed. Manual settings take precedence.",
-                parameters: [.app, .dryRun], body: "AppDraft",
+                parameters: [appParameter, dryRunParameter], body: "AppDraft",
                 responses: [
                     .init(
                         status: 200, description: "The changes that were made, or would be made in a dry run.",
@@ -45,7 +46,7 @@ extension Route {
             method: .delete, path: "/api/apps/{app}", scope: .admin,
             operation: Operation(
                 id: "deleteApp", summary: "Delete an app and the settings that it declared. Waiting tasks are kept.",
-                parameters: [.app, .dryRun],
+                parameters: [appParameter, dryRunParameter],
                 responses: [
                     .init(
                         status: 200, description: "The changes that were made, or would be made in a dry run.",
@@ -54,12 +55,10 @@ extension Route {
                 problems: [.invalidInput, .notFound, .unavailable]),
             handler: { try await $0.handleDeleteApp($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let app = Self(
+    private static let appParameter = Operation.Parameter(
         name: "app", location: "path", schema: ["type": "string"], description: "The app name.")
-    fileprivate static let dryRun = query(
+    private static let dryRunParameter = Operation.Parameter.query(
         "dry_run", ["type": "boolean", "const": true], "Report the changes without applying them.")
 }
 

@@ -5,8 +5,9 @@ import ApusService
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let backups: [Route] = [
+/// The routes that export and import backups.
+enum BackupRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/export", scope: .read,
             operation: Operation(
@@ -16,7 +17,7 @@ extension Route {
                     + "tasks and workflows. Concatenate the pages to form the backup file.",
                 parameters: [
                     .query("after", ["type": "string"], "The `after` value from the last line of the previous page."),
-                    .flag("only_settings", "Export only the settings, in a single page."),
+                    flagParameter("only_settings", "Export only the settings, in a single page."),
                 ],
                 responses: [
                     .init(
@@ -34,20 +35,20 @@ extension Route {
                 summary:
                     "Import complete lines of a backup, in their original order. Existing tasks are skipped, so a request is safe to repeat.",
                 parameters: [
-                    .flag("paused", "Pause the affected queues before importing."),
-                    .flag("keep_settings", "Keep the cluster's current settings, and skip those in the backup."),
-                    .flag("foreign", "Also import tasks that came from this cluster and have since been deleted."),
+                    flagParameter("paused", "Pause the affected queues before importing."),
+                    flagParameter(
+                        "keep_settings", "Keep the cluster's current settings, and skip those in the backup."),
+                    flagParameter(
+                        "foreign", "Also import tasks that came from this cluster and have since been deleted."),
                 ],
                 body: "BackupLine", isBodyOptional: true, acceptsNDJSON: true,
                 responses: [.init(status: 200, description: "A summary of the import.", schema: "Restored")],
                 problems: [.contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .unavailable]),
             handler: { try await $0.handleImport($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static func flag(_ name: String, _ description: String) -> Self {
-        query(name, ["type": "boolean", "const": true], description)
+    private static func flagParameter(_ name: String, _ description: String) -> Operation.Parameter {
+        Operation.Parameter.query(name, ["type": "boolean", "const": true], description)
     }
 }
 

@@ -5,9 +5,10 @@ import ApusService
 import ApusViews
 import ApusWebServer
 
-extension Route {
+/// The routes that manage the cluster key.
+enum ClusterKeyRoutes {
     /// The routes that manage the cluster key. No route accepts or returns the key itself.
-    static let clusterKey: [Route] = [
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/cluster/key", scope: .watch,
             operation: Operation(

@@ -5,7 +5,8 @@ import ApusService
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
+/// The routes that inspect and manage the cluster, list its workers, and report this node's health.
+enum ClusterRoutes {
     static let cluster: [Route] = [
         Route(
             method: .get, path: "/api/workers", aliases: ["/workers"], scope: .watch,
@@ -42,7 +43,7 @@ extension Route {
                 id: "recoverCluster",
                 summary:
                     "Force the cluster to continue without its unreachable nodes. Use this only if those nodes are permanently lost.",
-                parameters: [.giveUp],
+                parameters: [giveUpParameter],
                 responses: [
                     .init(
                         status: 200,
@@ -88,10 +89,8 @@ extension Route {
                 problems: [.unavailable]),
             handler: { try await $0.handleReadinessProbe($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let giveUp = Self(
+    private static let giveUpParameter = Operation.Parameter(
         name: "give_up", location: "query", schema: ["type": "boolean"],
         description: "Recover even if a quorum is reachable, by abandoning the tasks that have no live replica.")
 }

@@ -5,15 +5,16 @@ import ApusService
 import ApusWebServer
 import Logging
 
-extension Route {
+/// The routes that act on one node, selected by name.
+enum NodeRoutes {
     /// The routes that act on the node named in the path. Any node accepts these requests.
-    static let nodes: [Route] = [
+    static let all: [Route] = [
         Route(
             method: .post, path: "/api/nodes/{node}/drain", scope: .admin,
             operation: Operation(
                 id: "drainNamedNode",
                 summary: "Drain a node. It stops taking new work, and finishes or hands over its tasks.",
-                parameters: [.node],
+                parameters: [nodeParameter],
                 responses: [.init(status: 202, description: "Draining has started.", schema: "Status")],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.handleDrainNode($1, leave: false) }),
@@ -22,14 +23,14 @@ extension Route {
             operation: Operation(
                 id: "removeNamedNode",
                 summary: "Drain a node, then stop its process. A dead node is removed from the cluster permanently.",
-                parameters: [.node],
+                parameters: [nodeParameter],
                 responses: [.init(status: 202, description: "Removal has started.", schema: "Status")],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.handleDrainNode($1, leave: true) }),
         Route(
             method: .put, path: "/api/nodes/{node}/log-level", scope: .admin,
             operation: Operation(
-                id: "setLogLevel", summary: "Change a node's log level without a restart.", parameters: [.node],
+                id: "setLogLevel", summary: "Change a node's log level without a restart.", parameters: [nodeParameter],
                 body: "LogLevel",
                 responses: [.init(status: 200, description: "The log level was changed.", schema: "SetLogLevel")],
                 problems: [
@@ -38,10 +39,8 @@ extension Route {
                 ]),
             handler: { try await $0.handleSetLogLevel($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let node = Self(
+    private static let nodeParameter = Operation.Parameter(
         name: "node", location: "path", schema: ["type": "string"], description: "The node name.")
 }
 

@@ -6,8 +6,9 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let deadLetters: [Route] = [
+/// The routes that list, retry and purge dead letters.
+enum DeadLetterRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/dead-letters", scope: .read, patternCheck: .filter,
             operation: Operation(
@@ -94,7 +95,8 @@ extension Route {
 extension API {
     /// Handles `GET /api/dead-letters`.
     func handleListDeadLetters(_ request: APIRequest) async throws -> Response {
-        let parameters = try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name) + ["limit", "cursor"])
+        let parameters = try request.parseQuery(
+            allowing: DeadLetterRoutes.deadLetterFilters.map(\.name) + ["limit", "cursor"])
         var query = try parseDeadLetterQuery(parameters)
         try readPagination(parameters, into: &query)
         let page = await service.tasks.tasks(matching: query)
@@ -103,7 +105,8 @@ extension API {
 
     /// Handles `GET /api/dead-letters/groups`.
     func handleGroupDeadLetters(_ request: APIRequest) async throws -> Response {
-        let query = try parseDeadLetterQuery(try request.parseQuery(allowing: Route.deadLetterFilters.map(\.name)))
+        let query = try parseDeadLetterQuery(
+            try request.parseQuery(allowing: DeadLetterRoutes.deadLetterFilters.map(\.name)))
         let document = DeadLetterGroupsDocument(await service.deadLetters.deadLetterGroups(matching: query))
         return jsonResponse(document, reserving: 256 + 512 * document.groups.count)
     }

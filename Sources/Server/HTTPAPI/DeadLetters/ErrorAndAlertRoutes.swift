@@ -6,8 +6,9 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let errors: [Route] = [
+/// The routes that report error groups, alerts and the progress of bulk retries.
+enum ErrorAndAlertRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/errors", scope: .read, patternCheck: .filter,
             operation: Operation(

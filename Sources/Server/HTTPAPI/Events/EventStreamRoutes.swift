@@ -19,8 +19,9 @@ struct EventRequest: Sendable {
     var isAllowed: @Sendable () -> Bool = { true }
 }
 
-extension Route {
-    static let eventsAndHistory: [Route] = [
+/// The routes that serve the event stream and the metrics history.
+enum EventStreamRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/events", scope: .watch,
             operation: Operation(
@@ -37,7 +38,7 @@ extension Route {
                         "Up to \(Limits.followedTasks) comma-separated task IDs to follow. "
                             + "Unless `topics` is also set, only changes to these tasks are sent."),
                     .query("after", ["type": "string"], "Resume after the event with this ID."),
-                    .lastEventID,
+                    lastEventIDParameter,
                 ],
                 responses: [
                     .init(
@@ -73,10 +74,8 @@ extension Route {
                 problems: [.invalidInput]),
             handler: { try await $0.handleGetHistory($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let lastEventID = Self(
+    private static let lastEventIDParameter = Operation.Parameter(
         name: "Last-Event-ID", location: "header", schema: ["type": "string"],
         description: "Equivalent to `after`. Browsers send it when they reconnect.")
 }

@@ -5,8 +5,9 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let externalCompletion: [Route] = [
+/// The routes that complete or fail waiting tasks, and send signals.
+enum ExternalCompletionAndSignalRoutes {
+    static let all: [Route] = [
         externalCompletionRoute("complete", "Complete (approve) an apus.wait task.", body: "LeaseResult") {
             body throws(Problem) in
             .value(try LeaseParser.parseResult(body))
@@ -26,7 +27,7 @@ extension Route {
                 id: "sendSignal",
                 summary:
                     "Send a signal to the tasks that wait for it. Tasks that start waiting later also receive it, until its TTL expires.",
-                parameters: [.signal, .ttl(default: "a week")], body: "SignalValue", isBodyOptional: true,
+                parameters: [signalParameter, .ttl(default: "a week")], body: "SignalValue", isBodyOptional: true,
                 responses: [
                     .init(
                         status: 200,
@@ -60,6 +61,9 @@ extension Route {
                 ]),
             handler: { try await $0.handleExternalCompletion($1, read) })
     }
+
+    private static let signalParameter = Operation.Parameter(
+        name: "signal", location: "path", schema: Schemas.signalName, description: "The signal name.")
 }
 
 extension Operation.Parameter {
@@ -68,9 +72,6 @@ extension Operation.Parameter {
             "ttl", ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.horizonSeconds))],
             "Retention time in seconds. Defaults to \(defaultValue).")
     }
-
-    fileprivate static let signal = Self(
-        name: "signal", location: "path", schema: Schemas.signalName, description: "The signal name.")
 }
 
 extension Schemas {

@@ -6,8 +6,9 @@ import ApusWebServer
 import Foundation
 import HTTPTypes
 
-extension Route {
-    static let files: [Route] = [
+/// The routes that store and serve files.
+enum FileRoutes {
+    static let all: [Route] = [
         Route(
             method: .post, path: "/api/files", scope: .contribute,
             operation: Operation(

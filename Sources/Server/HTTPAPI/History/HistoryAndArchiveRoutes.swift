@@ -6,8 +6,9 @@ import ApusTaskLedger
 import ApusViews
 import ApusWebServer
 
-extension Route {
-    static let archive: [Route] = [
+/// The routes that search the archive of finished tasks.
+enum ArchiveRoutes {
+    static let all: [Route] = [
         archiveRoute(at: "/api/archive", id: "listArchive"),
         archiveRoute(at: "/api/tasks/ended", id: "listEndedTasks", replacedBy: "/api/archive"),
     ]

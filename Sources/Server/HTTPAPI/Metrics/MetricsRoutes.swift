@@ -5,8 +5,9 @@ import ApusService
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let metrics: [Route] = [
+/// The routes that report metrics and scaling recommendations.
+enum MetricsRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/metrics", scope: .watch,
             operation: Operation(

@@ -53,6 +53,13 @@ extension Operation.Parameter {
     )
     static let id = Self(
         name: "id", location: "path", schema: ["type": "string", "format": "uuid"], description: "The task ID.")
+    static let wait = Self(
+        name: "wait", location: "query", schema: ["type": "number", "minimum": 0, "maximum": 60],
+        description: "Wait up to this many seconds for the task to finish.")
+    static let prefer = Self(
+        name: "Prefer", location: "header", schema: ["type": "string", "examples": ["wait=20"]],
+        description: "`wait=SECONDS` (RFC 7240) waits up to 60 seconds for the task to "
+            + "finish. The Preference-Applied response header has the value used.")
 
     /// Returns the pagination parameters for a list of `items`.
     static func pagination(of items: String) -> [Self] {

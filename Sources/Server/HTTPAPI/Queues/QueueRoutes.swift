@@ -6,8 +6,9 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let queues: [Route] = [
+/// The routes that read queues and change their settings.
+enum QueueRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/queues", aliases: ["/queues"], scope: .watch,
             operation: Operation(
@@ -17,7 +18,8 @@ extension Route {
         Route(
             method: .get, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"], scope: .watch,
             operation: Operation(
-                id: "getQueue", summary: "Get a queue's cluster-wide statistics and settings.", parameters: [.queue],
+                id: "getQueue", summary: "Get a queue's cluster-wide statistics and settings.",
+                parameters: [queueParameter],
                 responses: [.init(status: 200, description: "The queue.", schema: "Queue")], problems: [.notFound]),
             handler: { try await $0.handleGetQueue($1) }),
         Route(
@@ -26,7 +28,7 @@ extension Route {
                 id: "changeQueue",
                 summary:
                     "Change a queue's settings for the whole cluster. Omitted fields are unchanged, and null resets a field.",
-                parameters: [.queue], body: "QueueChange",
+                parameters: [queueParameter], body: "QueueChange",
                 responses: [
                     .init(
                         status: 200,
@@ -40,10 +42,8 @@ extension Route {
                 ]),
             handler: { try await $0.handleChangeQueue($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let queue = Self(
+    private static let queueParameter = Operation.Parameter(
         name: "queue", location: "path", schema: ["type": "string"], description: "The queue name.")
 }
 

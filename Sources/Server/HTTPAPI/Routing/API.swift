@@ -5,7 +5,10 @@ import ApusWebServer
 import HTTPTypes
 import Logging
 
-/// The state that all routes share. The route handlers are extensions of this type, with one extension per resource.
+/// The context in which a request is handled: the cluster service, the server's settings and the authenticated caller.
+///
+/// Size: the route handlers are extensions of this type, next to their routes. No handler is mutating, so the
+/// extensions share no state that they could change. A type per resource would only hold this same context.
 struct API: Sendable {
     let service: any ClusterService
     /// The wall clock, against which `run_at` and `expires_at` are evaluated.

@@ -6,8 +6,9 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let schedules: [Route] = [
+/// The routes that manage schedules.
+enum ScheduleRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/schedules", scope: .read,
             operation: Operation(
@@ -18,7 +19,7 @@ extension Route {
             method: .get, path: "/api/schedules/{schedule}", scope: .read,
             operation: Operation(
                 id: "getSchedule", summary: "Get a schedule, with its upcoming and recent runs.",
-                parameters: [.schedule],
+                parameters: [scheduleParameter],
                 responses: [.init(status: 200, description: "The schedule.", schema: "Schedule")], problems: [.notFound]
             ),
             handler: { try await $0.handleGetSchedule($1) }),
@@ -27,7 +28,7 @@ extension Route {
             operation: Operation(
                 id: "putSchedule",
                 summary: "Create or replace a schedule. Omitted fields are set to their defaults.",
-                parameters: [.schedule, .declared], body: "ScheduleDraft",
+                parameters: [scheduleParameter, .declared], body: "ScheduleDraft",
                 responses: [
                     .init(status: 201, description: "The schedule was created.", schema: "Schedule"),
                     .init(status: 200, description: "The schedule was updated.", schema: "Schedule"),
@@ -41,15 +42,13 @@ extension Route {
             method: .delete, path: "/api/schedules/{schedule}", scope: .admin,
             operation: Operation(
                 id: "deleteSchedule", summary: "Delete a schedule. Tasks that it already submitted are not affected.",
-                parameters: [.schedule],
+                parameters: [scheduleParameter],
                 responses: [.init(status: 204, description: "The schedule was deleted.", schema: nil)],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.handleDeleteSchedule($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let schedule = Self(
+    private static let scheduleParameter = Operation.Parameter(
         name: "schedule", location: "path", schema: ["type": "string"], description: "The schedule name.")
 }
 

@@ -6,15 +6,16 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let taskTypes: [Route] = [
+/// The routes that list task types and change their settings.
+enum TaskTypeRoutes {
+    static let all: [Route] = [
         Route(
             method: .patch, path: "/api/task-types/{type}", scope: .admin,
             operation: Operation(
                 id: "changeTaskType",
                 summary:
                     "Change a task type's settings for the whole cluster. Omitted fields are unchanged, and null resets a field.",
-                parameters: [.taskType], body: "TaskTypeChange",
+                parameters: [taskTypeParameter], body: "TaskTypeChange",
                 responses: [
                     .init(status: 200, description: "The new settings apply on every node.", schema: "TaskTypeSettings")
                 ],
@@ -36,7 +37,7 @@ extension Route {
                 id: "forgetTaskType",
                 summary:
                     "Remove a task type registered by workers. New tasks of this type are rejected until a worker serves it again.",
-                parameters: [.taskType],
+                parameters: [taskTypeParameter],
                 responses: [
                     .init(
                         status: 204, description: "The task type was removed. Its waiting tasks are kept.", schema: nil)
@@ -44,10 +45,8 @@ extension Route {
                 problems: [.notFound]),
             handler: { try await $0.handleRemoveTaskType($1) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let taskType = Self(
+    private static let taskTypeParameter = Operation.Parameter(
         name: "type", location: "path", schema: ["type": "string"], description: "The task type.")
 }
 

@@ -7,8 +7,9 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let taskChanges: [Route] = [
+/// The routes that change a task or explain its state.
+enum TaskChangeAndDiagnosisRoutes {
+    static let all: [Route] = [
         Route(
             method: .patch, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .submit, patternCheck: .task,
             operation: Operation(

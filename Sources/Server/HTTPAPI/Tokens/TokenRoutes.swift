@@ -6,8 +6,9 @@ import ApusViews
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let tokens: [Route] = [
+/// The routes that manage API tokens.
+enum TokenRoutes {
+    static let all: [Route] = [
         Route(
             method: .get, path: "/api/tokens", scope: .admin,
             operation: Operation(
@@ -21,7 +22,7 @@ extension Route {
             operation: Operation(
                 id: "addToken",
                 summary: "Create an API token. It is valid on every node by the time the response is sent.",
-                parameters: [.name], body: "TokenDraft",
+                parameters: [nameParameter], body: "TokenDraft",
                 responses: [
                     .init(status: 201, description: "The new token. Its secret is shown only once.", schema: "NewToken")
                 ],
@@ -35,7 +36,7 @@ extension Route {
             method: .delete, path: "/api/tokens/{name}", scope: .admin,
             operation: Operation(
                 id: "revokeToken", summary: "Revoke an API token. No node accepts it after the response is sent.",
-                parameters: [.name],
+                parameters: [nameParameter],
                 responses: [.init(status: 204, description: "The token was revoked.", schema: nil)],
                 problems: [.invalidInput, .notFound, .notPossible, .unavailable]),
             handler: { try await $0.handleRevokeToken($1) }),
@@ -70,10 +71,8 @@ extension Route {
                 ]),
             handler: { api, _ in api.jsonResponse(CallerDocument(api.caller?.token)) }),
     ]
-}
 
-extension Operation.Parameter {
-    fileprivate static let name = Self(
+    private static let nameParameter = Operation.Parameter(
         name: "name", location: "path", schema: ["type": "string"], description: "The token name.")
 }
 

@@ -7,8 +7,9 @@ import ApusWebServer
 import Foundation
 import HTTPTypes
 
-extension Route {
-    static let topics: [Route] = [
+/// The routes that publish messages and manage subscriptions.
+enum TopicRoutes {
+    static let all: [Route] = [
         Route(
             method: .post, path: "/api/topics/{topic}", scope: .submit,
             operation: Operation(

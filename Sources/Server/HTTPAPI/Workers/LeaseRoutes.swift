@@ -5,15 +5,16 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let leases: [Route] = [
+/// The routes that workers use to lease tasks and report outcomes.
+enum LeaseRoutes {
+    static let all: [Route] = [
         Route(
             method: .post, path: "/api/leases", scope: .work, patternCheck: .inHandler,
             operation: Operation(
                 id: "lease",
                 summary:
                     "Lease tasks to a worker, renew its current leases, and list the tasks that it should stop.",
-                parameters: [.worker], body: "LeaseRequest",
+                parameters: [workerParameter], body: "LeaseRequest",
                 responses: [
                     .init(
                         status: 200,
@@ -58,7 +59,7 @@ extension Route {
             method: .post, path: "/api/leases/{lease}/extend", scope: .work, patternCheck: .lease,
             operation: Operation(
                 id: "extendLease", summary: "Extend a lease by a number of seconds from now.",
-                parameters: [.lease], body: "LeaseExtension",
+                parameters: [leaseParameter], body: "LeaseExtension",
                 responses: [.init(status: 200, description: "The lease was extended.", schema: "ExtendedLease")],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .leaseLost,
@@ -71,7 +72,7 @@ extension Route {
                 id: "noteProgress",
                 summary:
                     "Report progress or save a checkpoint for the next attempt. This also renews the lease.",
-                parameters: [.lease], body: "LeaseProgress",
+                parameters: [leaseParameter], body: "LeaseProgress",
                 responses: [
                     .init(
                         status: 200, description: "The progress was recorded, and any checkpoint is stored durably.",
@@ -91,7 +92,7 @@ extension Route {
         Route(
             method: .post, path: "/api/leases/{lease}/\(action)", scope: .work, patternCheck: .lease,
             operation: Operation(
-                id: "\(action)Lease", summary: summary, parameters: [.lease], body: body,
+                id: "\(action)Lease", summary: summary, parameters: [leaseParameter], body: body,
                 isBodyOptional: action == "complete",
                 responses: [
                     .init(
@@ -103,10 +104,8 @@ extension Route {
                 ]),
             handler: { try await $0.handleReportOutcome($1, outcome) })
     }
-}
 
-extension Operation.Parameter {
-    fileprivate static let worker = Self(
+    private static let workerParameter = Operation.Parameter(
         name: "Apus-Worker", location: "header",
         schema: [
             "type": "string",
@@ -117,7 +116,7 @@ extension Operation.Parameter {
         description:
             "Worker details to display in listings, as an RFC 9651 dictionary. Unknown keys are ignored."
     )
-    fileprivate static let lease = Self(
+    private static let leaseParameter = Operation.Parameter(
         name: "lease", location: "path", schema: ["type": "string"],
         description: "A lease ID returned by POST /api/leases.")
 }

@@ -5,8 +5,9 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
-extension Route {
-    static let workflowRetry: [Route] = [
+/// The routes that retry workflows and list a task's dependencies.
+enum WorkflowRetryRoutes {
+    static let all: [Route] = [
         Route(
             method: .post, path: "/api/workflows/{id}/retry", scope: .submit,
             operation: Operation(

@@ -6,8 +6,9 @@ import ApusWebServer
 import Foundation
 import HTTPTypes
 
-extension Route {
-    static let workflows: [Route] = [
+/// The routes that submit, read, extend and cancel workflows.
+enum WorkflowRoutes {
+    static let all: [Route] = [
         Route(
             method: .post, path: "/api/workflows", scope: .submit,
             operation: Operation(
