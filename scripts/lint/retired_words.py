@@ -59,8 +59,12 @@ REPLACEMENTS = {
 }
 RETIRED = {word: advice for words, advice in REPLACEMENTS.items() for word in words.split()}
 
-#: Identifiers that released libraries or standard APIs define, and that therefore cannot be renamed.
-FIXED_IDENTIFIERS: set[str] = {"answered_by"}
+#: Released identifiers, which cannot be renamed, by the path under which they are allowed.
+RELEASED_IDENTIFIERS = {
+    "": {"answered_by"},
+    "Sources/Apus/Client/Client+ExternalCompletion.swift": {"question"},
+    "Sources/Clients/python/apus/testing/node.py": {"folder"},
+}
 #: Generated files, and programs and recordings of earlier releases.
 EXEMPT_PATHS = re.compile(r"/Released/|python/apus\.py$|/released\.py$|/retired_words\.py$")
 
@@ -100,16 +104,17 @@ def checked_lines(text: str, suffix: str) -> Iterator[tuple[int, str]]:
                 yield from enumerate(without_quotes(node.value.value).splitlines(), node.lineno)
 
 
-def retired_words(text: str) -> set[str]:
-    identifiers = set(re.findall(r"\w+", text)) - FIXED_IDENTIFIERS
+def retired_words(text: str, allowed: set[str]) -> set[str]:
+    identifiers = set(re.findall(r"\w+", text)) - allowed
     return {word.lower() for word in re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+", " ".join(identifiers))} & RETIRED.keys()
 
 
 def problems(path: Path) -> Iterator[str]:
+    allowed = {name for prefix, names in RELEASED_IDENTIFIERS.items() if str(path).startswith(prefix) for name in names}
     suffix = language(path)
     lines = checked_lines(path.read_text(), suffix) if suffix in SYNTAX else iter(())
     for number, line in [(0, str(path)), *lines]:
-        for word in sorted(retired_words(line)):
+        for word in sorted(retired_words(line, allowed)):
             yield f'{path}:{number}: "{word}" is a retired word; use: {RETIRED[word]}'
 
 

@@ -1,7 +1,7 @@
-"""Looks for tables in a node without a bound: `scripts/format --check` runs it.
+"""Reports dictionaries and sets in a node that have no size limit. `scripts/format --check` runs it.
 
-What is kept by names grows as long as somebody thinks of new ones. So each stored dictionary or set is a `Table`, or its line ends with
-"// Bound: WHAT BOUNDS IT".
+A collection keyed by name grows for as long as clients send new names. Every stored dictionary or set must therefore be a `Table`, or
+its line must end with "// Bound: WHAT BOUNDS IT".
 """
 
 import re
@@ -10,12 +10,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 # These targets run outside a node, or hold values only while one message is processed.
-EXEMPT = [Path("Sources", name) for name in ("Apus", "CLI", "Clients/swift/ApusTesting", "Core/Wire", "Server/APIModel", "Server/APIReports", "Server/Service")]
+EXEMPT = [
+    Path("Sources", name)
+    for name in ("Apus", "CLI", "Clients/swift/ApusTesting", "Core/Wire", "Server/APIModel", "Server/APIReports", "Server/Service")
+]
 TYPE = re.compile(r'^[^"/]*\b(struct|class|actor|enum) \w')
 COMPUTED = re.compile(r"^[^=]*(\{ .*\}|\{)$")
 TABLE = re.compile(r"\b(var \w+|let \w+ = Mutex<).*(\[\[?[A-Z][\w.]*\]?: |\bSet<|\bSortedChunks<)")
 
-# What has to be found here, and nothing else.
+# A self-test: the check must report exactly the properties named `found...`.
 EXAMPLE = """
 struct Example {
     /// Not this: [String: Int]
@@ -35,8 +38,8 @@ struct Example {
 """
 
 
-def tables(text: str) -> Iterator[tuple[int, str]]:
-    """The lines that declare stored dictionaries and sets, but for constants. The indentation tells what stands in a type."""
+def stored_tables(text: str) -> Iterator[tuple[int, str]]:
+    """Yields the lines that declare mutable stored dictionaries and sets. Indentation shows which lines are members of a type."""
     blocks: list[tuple[int, bool]] = []
     for number, line in enumerate(text.splitlines(), 1):
         code = line.strip()
@@ -52,14 +55,14 @@ def tables(text: str) -> Iterator[tuple[int, str]]:
 
 
 def main() -> int:
-    found = [code for _, code in tables(EXAMPLE)]
+    found = [code for _, code in stored_tables(EXAMPLE)]
     assert len(found) == EXAMPLE.count("found") == 4, found
     assert all(directory.is_dir() for directory in EXEMPT), EXEMPT
     code = 0
     for path in sorted(Path("Sources").rglob("*.swift")):
         if any(path.is_relative_to(directory) for directory in EXEMPT):
             continue
-        for number, line in tables(path.read_text()):
+        for number, line in stored_tables(path.read_text()):
             if "  // Bound: " not in line:
                 print(f'{path}:{number}: make this a Table, or end the line with "// Bound: WHAT BOUNDS IT": {line}')
                 code = 1
