@@ -4,19 +4,25 @@ import Foundation
 /// The main loop of a child process, which reads one JSON request per line and writes one JSON report per line.
 ///
 /// Simulations run in child processes because a bug may cause a trap. `RunnerPool` then knows which seed caused the
-/// trap.
+/// trap. After a violated `invariant()`, the child writes the report of the failed run and exits.
 enum RunnerChild {
     static func serveRequests() throws {
         let decoder = JSONDecoder()
-        let encoder = JSONEncoder()
         while let line = readLine(strippingNewline: true) {
             let request = try decoder.decode(SimulationRequest.self, from: Data(line.utf8))
             let began = Date()
-            var report = try request.run()
+            var report = try request.run { report in
+                try? write(report)  // Dropped: the pool then reports the exit as a trap.
+                _exit(1)
+            }
             report.elapsed = Date().timeIntervalSince(began)
-            var bytes = try encoder.encode(report)
-            bytes.append(UInt8(ascii: "\n"))
-            try FileHandle.standardOutput.write(contentsOf: bytes)
+            try write(report)
         }
+    }
+
+    private static func write(_ report: SimulationReport) throws {
+        var bytes = try JSONEncoder().encode(report)
+        bytes.append(UInt8(ascii: "\n"))
+        try FileHandle.standardOutput.write(contentsOf: bytes)
     }
 }

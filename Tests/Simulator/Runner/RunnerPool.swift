@@ -87,7 +87,10 @@ final class RunnerProcess: Sendable {
                 line.append(UInt8(ascii: "\n"))
                 try state.input?.write(contentsOf: line)
                 if let response = try Self.readLine(&state) {
-                    return try JSONDecoder().decode(SimulationReport.self, from: response)
+                    let report = try JSONDecoder().decode(SimulationReport.self, from: response)
+                    // The child exits after this report, so the next request needs a new process.
+                    if report.failure?.property == Invariant.assertionFailed.rawValue { Self.terminateProcess(&state) }
+                    return report
                 }
                 return reportLostProcess(&state, request, .trapped)
             } catch is Timeout {

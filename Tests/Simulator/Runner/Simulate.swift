@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ApusSimulator
 import ArgumentParser
 import Foundation
@@ -92,15 +93,33 @@ struct Simulate: ParsableCommand {
         only.map { $0.split(separator: ",").map(String.init) } ?? SimulationRequest.bugs
     }
 
+    /// Searches for each of the model's planted bugs in a separate process, because a violated `invariant()` ends the
+    /// process.
     private func findBugs(withModelSeeds seeds: [UInt64]) throws {
-        var areAllFound = !ModelRun.bugs.isEmpty
-        for bug in ModelRun.bugs {
-            ModelRun.plant(bug)
-            let failure = seeds.lazy.compactMap(ModelRun.failure).first
-            print("\(bug): \(failure?.prefix { $0 != "\n" } ?? "NOT FOUND")")
-            areAllFound = areAllFound && failure != nil
+        let bugs = only == nil ? ModelRun.bugs : selectedBugs
+        if bugs.count == 1 { return try findBug(bugs[0], withModelSeeds: seeds) }
+        var areAllFound = !bugs.isEmpty
+        for bug in bugs {
+            let child = try Process.run(
+                URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath(),
+                arguments: CommandLine.arguments.dropFirst() + ["--only", bug])
+            child.waitUntilExit()
+            areAllFound = areAllFound && child.terminationStatus == 0
         }
         guard areAllFound else { throw ExitCode(1) }
+    }
+
+    private func findBug(_ bug: String, withModelSeeds seeds: [UInt64]) throws {
+        ModelRun.plant(bug)
+        for seed in seeds {
+            InvariantChecks.onViolation = { message in
+                ReportFormatter.printAndFlush("\(bug): seed \(seed): \(Invariant.assertionFailed.rawValue): \(message)")
+                _exit(0)
+            }
+            if let failure = ModelRun.failure(seed: seed) { return print("\(bug): \(failure.prefix { $0 != "\n" })") }
+        }
+        print("\(bug): NOT FOUND")
+        throw ExitCode(1)
     }
 
     private func runModel() throws {
@@ -108,6 +127,11 @@ struct Simulate: ParsableCommand {
         if mutants { return try findBugs(withModelSeeds: all) }
         var failures = 0
         for seed in all where failures < maxFailures {
+            InvariantChecks.onViolation = { message in
+                print("seed \(seed): \(Invariant.assertionFailed.rawValue): \(message)")
+                ReportFormatter.printAndFlush("again:  scripts/simulate --model --seed \(seed)")
+                _exit(1)
+            }
             guard let failure = ModelRun.failure(seed: seed) else { continue }
             print(failure)
             failures += 1
@@ -117,6 +141,7 @@ struct Simulate: ParsableCommand {
     }
 
     func run() throws {
+        InvariantChecks.isEnabled = true
         if worker { return try RunnerChild.serveRequests() }
         if options { return print(ReportFormatter.optionsTable) }
         if membership { return MembershipTable().print() }

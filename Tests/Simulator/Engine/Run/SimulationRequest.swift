@@ -1,3 +1,5 @@
+import ApusPrimitives
+
 /// A request to run one simulation, sent to a runner process as one line of JSON. The response is a `SimulationReport`.
 package struct SimulationRequest: Codable, Sendable {
     package var seed: UInt64
@@ -16,11 +18,19 @@ package struct SimulationRequest: Codable, Sendable {
         package let description: String
     }
 
-    package func run() throws -> SimulationReport {
+    /// Runs the simulation.
+    ///
+    /// - Parameter onFailedAssertion: Receives the report if an `invariant()` is violated. The run cannot continue, so
+    ///   the process traps if this closure returns. The closure is process-wide, so runs must not overlap.
+    package func run(onFailedAssertion: ((SimulationReport) -> Void)? = nil) throws -> SimulationReport {
         let settings = try PlanSettings(settings)
         let plan = SimulationPlan(seed: seed, forced: settings.forced, filter: settings.filter)
         try enablePlantedBug()
-        return SimulationRun(plan, isTraced: isTraced).execute()
+        let run = SimulationRun(plan, isTraced: isTraced)
+        guard let onFailedAssertion else { return run.execute() }
+        InvariantChecks.onViolation = { onFailedAssertion(run.makeReport(failedAssertion: $0)) }
+        defer { InvariantChecks.onViolation = nil }
+        return run.execute()
     }
 
     private func enablePlantedBug() throws {

@@ -437,6 +437,18 @@ package final class SimulationRun: @unchecked Sendable {
 
     // MARK: Report
 
+    /// Returns the report for a violated `invariant()`. Reads no node state, because the violation interrupted an event.
+    func makeReport(failedAssertion message: String) -> SimulationReport {
+        var report = SimulationReport(seed: plan.seed)
+        report.seconds = Double(world.now.nanoseconds) / 1e9
+        report.failure = SimulationReport.Failure(
+            property: Invariant.assertionFailed.rawValue, meaning: Invariant.assertionFailed.meaning, detail: message,
+            seconds: report.seconds)
+        report.plan = plan.description
+        report.lastEvents = eventLog.lines
+        return report
+    }
+
     private func makeReport() -> SimulationReport {
         var report = SimulationReport(seed: plan.seed)
         if let violation {

@@ -89,6 +89,7 @@ package enum Invariant: String, CaseIterable, Sendable {
     case disagreement
     case notDrained = "not-drained"
     // Failures of the simulation process
+    case assertionFailed = "assertion-failed"
     case trapped
     case hung
     case notReproducible = "not-reproducible"
@@ -173,6 +174,7 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .notFormed: "the cluster does not form"
         case .disagreement: "long after all is healed the nodes are not in one complete view"
         case .notDrained: "long after all is healed tasks are still open"
+        case .assertionFailed: "an invariant() in the node's code does not hold"
         case .trapped: "the process has trapped"
         case .hung: "the process does not get anywhere"
         case .notReproducible: "the same seed has given another run"
