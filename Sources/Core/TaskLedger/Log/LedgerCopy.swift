@@ -43,6 +43,9 @@ public struct LedgerCopy: Sendable {
 
     /// Applies the next entry. The caller must have checked that the entry follows `last`.
     mutating func apply(_ entry: LedgerEntry) {
+        invariant(
+            entry.position.sequence == last.sequence + 1 && entry.position.term >= last.term,
+            "entry \(entry.position) of ledger \(id) does not follow \(last)")
         last = entry.position
         highestTerm = max(highestTerm, entry.position.term)
         state.apply(entry)
@@ -79,6 +82,7 @@ public struct LedgerCopy: Sendable {
 
     /// Moves `last` forward over missing entries, and discards the recent entries.
     mutating func skipAhead(to position: LogPosition) {
+        invariant(position > last, "ledger \(id) skips back from \(last) to \(position)")
         recentEntries.removeAll()
         recentCost = 0
         last = position
@@ -108,6 +112,11 @@ public struct LedgerCopy: Sendable {
             recentCost -= first.event.cost
             recentEntries.removeFirst()
         }
+        invariant(committed <= last.sequence, "ledger \(id) is committed up to \(committed), but ends at \(last)")
+        invariant(last.term <= highestTerm, "ledger \(id) ends at \(last), but its highest term is \(highestTerm)")
+        invariant(
+            recentEntries.isEmpty ? recentCost == 0 : recentCost >= 0,
+            "\(recentEntries.count) recent entries of ledger \(id) use \(recentCost) bytes")
     }
 
     // MARK: Reading

@@ -1,5 +1,4 @@
 public import ApusPrimitives
-import DequeModule
 
 /// The tasks and keys that result from applying a ledger's entries. The same entries produce the same state on every
 /// replica.
@@ -7,44 +6,22 @@ import DequeModule
 /// No entry records that a `scheduled` task has become due, because every replica can derive that from the time.
 public struct LedgerState: Sendable {
     public private(set) var tasks = TaskTable()
-    /// The number of tasks without an outcome.
-    public private(set) var unfinishedCount = 0
-    /// The approximate size of the unfinished tasks in bytes.
-    public private(set) var unfinishedCost = 0
-    /// The approximate size of all tasks in bytes.
-    public private(set) var cost = 0
-    /// The number and approximate bytes of finished tasks, excluding dead letters and stored values.
-    public private(set) var outcomeCount = 0
-    public private(set) var outcomeCost = 0
-    /// The number and approximate bytes of dead letters.
-    public private(set) var deadLetterCount = 0
-    public private(set) var deadLetterCost = 0
-    /// The space used by signals and files that have a value: bytes in the ledger, and the number and bytes of files on
-    /// disk.
-    private(set) var storedValueUsage = (cost: 0, files: 0, fileBytes: 0)
+    public private(set) var usage = LedgerUsage()
+    public private(set) var queues = QueueTotals()
+    public private(set) var evictions = EvictionHistory()
     /// The number of tasks with a `replace` key that finished unsuccessfully, by ordering key.
     private(set) var unsuccessfulReplacements: [String: Int] = [:]  // Bound: one entry per task.
-    /// The number of tasks in each queue, indexed by the raw value of their status.
-    public private(set) var statusCountsByQueue: [String: [Int]] = [:]  // Bound: one entry per queue with tasks.
-    /// The approximate bytes of the unfinished tasks in each queue.
-    public private(set) var unfinishedCostByQueue: [String: Int] = [:]  // Bound: one per queue with unfinished tasks.
-    /// The tasks that are in backoff after a failed attempt.
-    private(set) var retrying = SortedChunks<TaskID>()  // Bound: one entry per unfinished task.
-    private(set) var retryingCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
-    /// The final statuses of evicted tasks. A full copy carries these counts separately, because it has no records of
-    /// those tasks.
-    public private(set) var evictedCounts = TaskCounts()
 
     /// The number of tasks in each status, including evicted tasks.
     public var counts: TaskCounts {
-        statusCountsByQueue.values.reduce(into: evictedCounts) { sums, counts in
+        queues.statusCounts.values.reduce(into: evictions.counts) { sums, counts in
             for (status, count) in counts.enumerated() { sums[UInt8(status)] &+= UInt64(max(0, count)) }
         }
     }
 
     public private(set) var keys = KeyBindings()
     /// The approximate size of all tasks and keys in bytes.
-    public var liveCost: Int { cost + keys.cost }
+    public var liveCost: Int { usage.cost + keys.cost }
     private var lanes = OrderingLanes()
     /// The number of tasks in each shard that have an ordering key and have not completed.
     private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: `Limits.keyShards`.
@@ -55,28 +32,28 @@ public struct LedgerState: Sendable {
     private var urgent = SortedChunks<UrgentTaskKey>()  // Bound: one entry per task.
     /// Completed tasks whose results are stored outside the ledger. Sort the set before iterating, for determinism.
     private(set) var detached: Set<TaskID> = []  // Bound: one entry per task.
-    /// The total size of the detached results in bytes.
-    private(set) var fileBytes = 0
-    /// Recently evicted tasks with the token of their outcome, used to recognize a later outcome as a duplicate.
-    private(set) var recentlyEvicted: [TaskID: FencingToken] = [:]  // Bound: `Limits.rememberedEvictions`.
-    private var evictionOrder: Deque<TaskID> = []
-    /// Tasks up to this ID may have been evicted although `recentlyEvicted` does not list them.
-    private var evictionHorizon: TaskID?
 
-    /// Returns whether the task was evicted recently. Returns false for a task that was evicted long ago.
-    public func hasEvicted(_ id: TaskID) -> Bool { recentlyEvicted[id] != nil }
-
-    /// Returns whether an unknown task may have been evicted, in which case it must not be treated as new.
-    func mayHaveEvicted(_ id: TaskID) -> Bool {
-        recentlyEvicted[id] != nil || evictionHorizon.map { id <= $0 } ?? false
-    }
-
-    /// The highest ID that may have been evicted. A full copy carries this value in addition to the task records.
-    public var evictedUpTo: TaskID? { [recentlyEvicted.keys.max(), evictionHorizon].compactMap(\.self).max() }
+    public var unfinishedCount: Int { usage.unfinishedCount }
+    public var unfinishedCost: Int { usage.unfinishedCost }
+    public var cost: Int { usage.cost }
+    public var outcomeCount: Int { usage.outcomeCount }
+    public var outcomeCost: Int { usage.outcomeCost }
+    public var deadLetterCount: Int { usage.deadLetterCount }
+    public var deadLetterCost: Int { usage.deadLetterCost }
+    var storedValueUsage: (cost: Int, files: Int, fileBytes: Int) { usage.storedValues }
+    var fileBytes: Int { usage.fileBytes }
+    public var statusCountsByQueue: [String: [Int]] { queues.statusCounts }
+    public var unfinishedCostByQueue: [String: Int] { queues.unfinishedCost }
+    var retrying: SortedChunks<TaskID> { queues.retrying }
+    var retryingCountByQueue: [String: Int] { queues.retryingCounts }
+    public var evictedCounts: TaskCounts { evictions.counts }
+    public var evictedUpTo: TaskID? { evictions.highestID }
+    var recentlyEvicted: [TaskID: FencingToken] { evictions.recent }
+    public func hasEvicted(_ id: TaskID) -> Bool { evictions.contains(id) }
+    func mayHaveEvicted(_ id: TaskID) -> Bool { evictions.mayContain(id) }
 
     mutating func recordEvictions(upTo id: TaskID?, counts: TaskCounts? = nil) {
-        evictionHorizon = [id, evictionHorizon].compactMap(\.self).max()
-        if let counts { evictedCounts = counts }
+        evictions.raiseHorizon(to: id, counts: counts)
     }
 
     public init() {}
@@ -107,6 +84,7 @@ public struct LedgerState: Sendable {
     public var sortedIDs: [TaskID] { tasks.map(\.id) }
 
     mutating func apply(_ entry: LedgerEntry) {
+        defer { checkInvariants() }
         lastUnblockedTask = nil
         lanes.advanceOrdinals(to: entry.position.sequence)
         let event = entry.event
@@ -129,8 +107,7 @@ public struct LedgerState: Sendable {
         case .evicted(let id):
             guard let record = tasks.remove(id, if: { $0.status.isFinal }) else { return }
             removeFromTotals(record)
-            rememberEviction(record)
-            if !record.spec.isWorkflow { evictedCounts[record.status.rawValue] &+= 1 }
+            evictions.add(record)
         default:
             if let id = event.task { applyEvent(to: id, event) }
         }
@@ -229,25 +206,24 @@ public struct LedgerState: Sendable {
         let changed = tasks.update(id) { record in
             let before = TaskTotals(record)
             change(&record)
-            return (before: before, after: TaskTotals(record), names: TaskGrouping(record))
+            return (before: before, after: TaskTotals(record), grouping: TaskGrouping(record))
         }
-        if let changed { updateTotals(id, changed.names, from: changed.before, to: changed.after) }
+        if let changed { updateTotals(id, changed.grouping, from: changed.before, to: changed.after) }
     }
 
     /// Updates the counters and indexes for a changed task. `before` is nil for a new task, and `after` for a removed
     /// task.
     private mutating func updateTotals(
-        _ id: TaskID, _ names: TaskGrouping, from before: TaskTotals?, to after: TaskTotals?
+        _ id: TaskID, _ grouping: TaskGrouping, from before: TaskTotals?, to after: TaskTotals?
     ) {
         guard before != after else { return }
-        if let before { add(before, -1) }
-        if let after { add(after, 1) }
-        if let key = names.orderingKey, before?.isOrdered ?? false != after?.isOrdered ?? false {
+        usage.update(from: before, to: after)
+        if let key = grouping.orderingKey, before?.isOrdered ?? false != after?.isOrdered ?? false {
             let shard = KeyShard(of: key, in: .ordering)
             orderedTasksByShard[shard, default: 0] += after?.isOrdered ?? false ? 1 : -1
             if orderedTasksByShard[shard] == 0 { orderedTasksByShard[shard] = nil }
         }
-        if let key = names.orderingKey, before?.isFailedReplacement ?? false != after?.isFailedReplacement ?? false {
+        if let key = grouping.orderingKey, before?.isFailedReplacement ?? false != after?.isFailedReplacement ?? false {
             let count = unsuccessfulReplacements[key, default: 0] + (after?.isFailedReplacement ?? false ? 1 : -1)
             unsuccessfulReplacements[key] = count == 0 ? nil : count
         }
@@ -258,57 +234,12 @@ public struct LedgerState: Sendable {
         Self.updateMembership(id, in: &processing, before?.status == .processing, after?.status == .processing)
         Self.updateMembership(
             id, in: &detached, before.map { $0.fileBytes > 0 } ?? false, after.map { $0.fileBytes > 0 } ?? false)
-        // A workflow's own record belongs to no queue.
-        guard !names.isWorkflow else { return }
-        if before?.isRetrying ?? false != after?.isRetrying ?? false {
-            updateRetrying(id, in: names.queue, after?.isRetrying ?? false)
-        }
-        let bytes = (after?.waitingCost ?? 0) - (before?.waitingCost ?? 0)
-        if bytes != 0 {
-            let sum = unfinishedCostByQueue[names.queue, default: 0] + bytes
-            unfinishedCostByQueue[names.queue] = sum == 0 ? nil : sum
-        }
-        guard before?.status != after?.status else { return }
-        Self.updateStatusCounts(
-            &statusCountsByQueue[names.queue, default: Array(repeating: 0, count: TaskStatus.allCases.count)],
-            before?.status,
-            after?.status)
-    }
-
-    private mutating func updateRetrying(_ id: TaskID, in queue: String, _ isRetrying: Bool) {
-        if isRetrying { retrying.insert(id) } else { retrying.remove(id) }
-        let count = retryingCountByQueue[queue, default: 0] + (isRetrying ? 1 : -1)
-        retryingCountByQueue[queue] = count == 0 ? nil : count
-    }
-
-    private mutating func add(_ totals: TaskTotals, _ sign: Int) {
-        cost += sign * totals.cost
-        fileBytes += sign * totals.fileBytes
-        switch totals.kind {
-        case .unfinished:
-            unfinishedCount += sign
-            unfinishedCost += sign * totals.cost
-        case .deadLetter:
-            deadLetterCount += sign
-            deadLetterCost += sign * totals.cost
-        case .storedValue:
-            storedValueUsage.cost += sign * totals.cost
-            storedValueUsage.files += totals.fileBytes > 0 ? sign : 0
-            storedValueUsage.fileBytes += sign * totals.fileBytes
-        case .outcome:
-            outcomeCount += sign
-            outcomeCost += sign * totals.cost
-        }
+        if !grouping.isWorkflow { queues.update(id, in: grouping.queue, from: before, to: after) }
     }
 
     private static func updateMembership(_ id: TaskID, in set: inout Set<TaskID>, _ wasMember: Bool, _ isMember: Bool) {
         guard wasMember != isMember else { return }
         if isMember { set.insert(id) } else { set.remove(id) }
-    }
-
-    private static func updateStatusCounts(_ counts: inout [Int], _ before: TaskStatus?, _ after: TaskStatus?) {
-        if let before { counts[Int(before.rawValue)] -= 1 }
-        if let after { counts[Int(after.rawValue)] += 1 }
     }
 
     /// Inserts a record from a snapshot or full copy, replacing any existing record of the task.
@@ -321,6 +252,7 @@ public struct LedgerState: Sendable {
             lanes.insert(record.id, key, ordinal: record.ordinal)
         }
         add(record)
+        checkInvariants()
     }
 
     private mutating func add(_ record: TaskRecord) {
@@ -330,75 +262,17 @@ public struct LedgerState: Sendable {
 
     private mutating func removeFromTotals(_ record: TaskRecord) {
         updateTotals(record.id, TaskGrouping(record), from: TaskTotals(record), to: nil)
-        // Drop the counters of an empty queue, or queue names chosen by clients would accumulate.
-        if statusCountsByQueue[record.spec.queue]?.allSatisfy({ $0 == 0 }) == true {
-            statusCountsByQueue[record.spec.queue] = nil
-        }
+        queues.removeIfEmpty(record.spec.queue)
     }
 
-    private mutating func rememberEviction(_ record: TaskRecord) {
-        recentlyEvicted[record.id] = record.finalToken ?? FencingToken(run: record.run, term: Term(0), attempt: 0)
-        evictionOrder.append(record.id)
-        while evictionOrder.count > Limits.rememberedEvictions, let oldest = evictionOrder.popFirst() {
-            recentlyEvicted[oldest] = nil
-            recordEvictions(upTo: oldest)
-        }
+    /// Checks that the incrementally maintained totals and indexes agree with the task table.
+    @inline(__always)
+    private func checkInvariants() {
+        invariant(usage.taskCount == tasks.count, "\(usage.taskCount) of \(tasks.count) tasks are counted")
+        invariant(
+            processing.count + queues.retrying.count <= usage.unfinishedCount,
+            "\(processing.count) leased and \(queues.retrying.count) retrying of \(usage.unfinishedCount) unfinished tasks")
     }
 
     mutating func markDue(_ id: TaskID) { update(id) { $0.markDue() } }
-}
-
-/// The contribution of one task to its ledger's counters and indexes.
-private struct TaskTotals: Equatable {
-    enum Kind {
-        case unfinished
-        case deadLetter
-        case storedValue
-        case outcome
-    }
-
-    let kind: Kind
-    let status: TaskStatus
-    let cost: Int
-    /// The bytes that count against the task's queue. Zero once the task has finished.
-    let waitingCost: Int
-    /// Whether tasks with the same ordering key may still have to wait for this task.
-    let isOrdered: Bool
-    /// The size of the task's detached result in bytes, or 0 if it has none.
-    let fileBytes: Int
-    let urgency: UrgentTaskKey?
-    let isRetrying: Bool
-    let isFailedReplacement: Bool
-
-    init(_ record: borrowing TaskRecord) {
-        status = record.status
-        kind =
-            !status.isFinal
-            ? .unfinished : record.isDeadLetter ? .deadLetter : record.isStoredValue ? .storedValue : .outcome
-        cost = record.cost
-        waitingCost = kind == .unfinished ? record.spec.cost : 0
-        isOrdered = record.spec.orderingKey != nil && status != .completed
-        fileBytes = record.result?.detached.map { max(1, Int($0.byteCount)) } ?? 0
-        urgency = UrgentTaskKey(record)
-        isRetrying = record.isRetrying
-        isFailedReplacement = status.isFinal && status != .completed && record.spec.unique?.onRepeat == .replace
-    }
-}
-
-/// The attributes by which a task is grouped in its ledger's counters.
-private struct TaskGrouping {
-    let queue: String
-    let orderingKey: String?
-    let isWorkflow: Bool
-
-    init(_ record: borrowing TaskRecord) {
-        queue = record.spec.queue
-        orderingKey = record.spec.orderingKey
-        isWorkflow = record.spec.isWorkflow
-    }
-}
-
-extension Limits {
-    /// The number of evicted tasks that a ledger still recognizes.
-    public static let rememberedEvictions = 65_536
 }

@@ -30,7 +30,7 @@ struct Follower: Sendable {
     /// When the link went down or a request first failed. Nil if the replica is healthy.
     var failingSince: Instant?
     /// Since when requests have been in flight without a response, and how many checks have observed that.
-    var pendingResponse: (since: Instant, looks: Int)?
+    var pendingResponse: (since: Instant, checks: Int)?
     /// The extra time that a response may take because of the network round trip.
     var roundTripAllowance = Duration.zero
     /// Whether the replica has lost acknowledged entries. A view must remove it until it has caught up again.
@@ -45,8 +45,8 @@ struct Follower: Sendable {
             pendingResponse = nil
             return false
         }
-        pendingResponse = (pendingResponse?.since ?? now, (pendingResponse?.looks ?? 0) + 1)
-        return pendingResponse.map { now - $0.since > timeout && $0.looks > 3 } ?? false
+        pendingResponse = (pendingResponse?.since ?? now, (pendingResponse?.checks ?? 0) + 1)
+        return pendingResponse.map { now - $0.since > timeout && $0.checks > 3 } ?? false
     }
 
     mutating func resetProgress() {

@@ -105,10 +105,20 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Appends an event. `takeCommitted` returns `action` once the entry is committed.
     public mutating func append(_ event: LedgerEvent, then action: Action? = nil) {
+        invariant(isValidIfLease(event), "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
         let position = copy.append(event, in: term)
         uncommittedCost += event.cost
         uncommittedSizes.append(event.cost)
         if let action { actions.append((position.sequence, action)) }
+    }
+
+    /// Returns false for a lease of a task that is not pending, or whose fencing token is not the task's next token.
+    /// Runs, terms and attempts only increase, so the next token is greater than the earlier tokens of this ledger.
+    private func isValidIfLease(_ event: LedgerEvent) -> Bool {
+        guard case .leased(let task, let lease) = event else { return true }
+        return state.tasks.withRecord(task) {
+            $0.status == .pending && lease.token == FencingToken(run: $0.run, term: term, attempt: $0.attempts &+ 1)
+        } ?? false
     }
 
     /// Returns the entries that were not passed to the journal yet, and marks them as written.
@@ -116,6 +126,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         guard written < copy.last.sequence else { return [] }
         defer { written = copy.last.sequence }
         // The entries are still in memory: only committed entries are trimmed, and only durable entries are committed.
+        invariant(copy.hasEntries(after: written), "ledger \(id) dropped unwritten entries after \(written)")
         return copy.entries(after: written) ?? []
     }
 
@@ -137,7 +148,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Advances the commit index, then removes and returns the actions of committed entries, in order.
     public mutating func takeCommitted() -> [Action] {
+        let committedBefore = committed
         advanceCommitIndex()
+        if InvariantChecks.isEnabled { checkInvariants(committedBefore: committedBefore) }
         var ready: [Action] = []
         while let first = actions.first, first.sequence <= committed {
             ready.append(first.action)
@@ -179,6 +192,30 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         copy.commit(upTo: replicatedUpTo)
     }
 
+    /// Checks the commit rule (rule R2) and the log's bookkeeping after the commit index may have advanced.
+    private func checkInvariants(committedBefore: UInt64) {
+        let last = copy.last.sequence
+        invariant(
+            committed >= committedBefore && committed == copy.committed,
+            "ledger \(id) moved its commit index from \(committedBefore) to \(committed); its copy has \(copy.committed)")
+        invariant(
+            max(committed, durable) <= written && written <= last,
+            "ledger \(id) has committed \(committed), synced \(durable) and written \(written) of \(last) entries")
+        invariant(
+            committed == committedBefore
+                || committed <= durable && followers.allSatisfy { !$0.isBackup || $0.acknowledged >= committed },
+            "ledger \(id) committed entry \(committed) before all listed replicas had it")
+        invariant(
+            followers.allSatisfy { $0.acknowledged <= last }, "a follower of ledger \(id) is beyond entry \(last)")
+        invariant(
+            promotionCandidate == nil || followers.contains { $0.holder == promotionCandidate },
+            "commits of ledger \(id) do not wait for the learner whose promotion is pending")
+        invariant(
+            UInt64(uncommittedSizes.count) == last - max(committed, lastInheritedSequence)
+                && (!uncommittedSizes.isEmpty || uncommittedCost == 0),
+            "ledger \(id) counts \(uncommittedSizes.count) entries and \(uncommittedCost) bytes after \(committed) of \(last)")
+    }
+
     // MARK: Replicas
 
     /// Installs a view in which this node remains the primary in the same term. Pending requests to the voters become
@@ -200,8 +237,6 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
         failedLearners.removeAll { name in backups.contains { $0.name == name } }
     }
-
-    public func isFollower(_ name: NodeName) -> Bool { followers.contains { $0.holder.name == name } }
 
     /// Starts replicating to `learner`, unless that node is already a follower.
     public mutating func addLearner(_ learner: StoreHolder) {
@@ -323,9 +358,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
         followers[index].requestsInFlight -= 1
         followers[index].failingSince = nil
-        if let silence = followers[index].pendingResponse, followers[index].isBackup {
+        if let pending = followers[index].pendingResponse, followers[index].isBackup {
             slowBackups.recordResponse(
-                name, after: now - silence.since, roundTripAllowance: followers[index].roundTripAllowance, at: now)
+                name, after: now - pending.since, roundTripAllowance: followers[index].roundTripAllowance, at: now)
         }
         followers[index].pendingResponse = nil
         switch reply {
@@ -382,11 +417,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Such a backup replica is reported, so that the next view removes it and it cannot become the primary before it
     /// has caught up.
     private mutating func checkForLostEntries(
-        _ index: Int, upTo replicatedUpTo: UInt64, _ effects: inout [ReplicationEffect]
+        _ index: Int, upTo reported: UInt64, _ effects: inout [ReplicationEffect]
     ) {
         let follower = followers[index]
-        guard replicatedUpTo < follower.acknowledged || follower.isBackup && replicatedUpTo < committed else { return }
-        followers[index].acknowledged = replicatedUpTo
+        guard reported < follower.acknowledged || follower.isBackup && reported < committed else { return }
+        followers[index].acknowledged = reported
         guard follower.isBackup else { return }
         followers[index].hasLostEntries = true
         reportUnreachable(index, &effects)

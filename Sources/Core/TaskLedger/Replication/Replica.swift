@@ -50,6 +50,13 @@ public struct Replica: Sendable {
         guard request.term >= copy.highestTerm else { return .sealed(copy.highestTerm) }
         seal(request.term, into: &records)
         followedTerm = request.term
+        let (lastBefore, committedBefore) = (copy.last, copy.committed)
+        defer {
+            invariant(
+                copy.last >= lastBefore && copy.committed >= committedBefore,
+                "an append moved the replica of ledger \(copy.id) back from \(lastBefore), committed \(committedBefore)")
+            checkFollowedTerm()
+        }
         // An empty request is a probe for the current copy. The remaining chunks of an incoming copy may have been
         // lost.
         if request.entries.isEmpty { incoming = nil }
@@ -92,6 +99,7 @@ public struct Replica: Sendable {
         guard request.term >= copy.highestTerm else { return .sealed(copy.highestTerm) }
         seal(request.term, into: &records)
         followedTerm = request.term
+        defer { checkFollowedTerm() }
         guard !isOutdated(request) else { return .mismatch(last: copy.last, tail: [], isComplete: true) }
         if request.isFirst {
             incomingNumber = request.number
@@ -115,6 +123,9 @@ public struct Replica: Sendable {
         }
         partialCopy.commit(upTo: request.committed)
         partialCopy.recordEvictions(upTo: request.evictedUpTo, counts: request.evictedCounts)
+        invariant(
+            copy.last.term < request.term || partialCopy.last >= copy.last,
+            "a full copy of ledger \(copy.id) up to \(partialCopy.last) drops its own primary's entries up to \(copy.last)")
         superseded = copy
         copy = partialCopy
         records.append(
@@ -122,6 +133,15 @@ public struct Replica: Sendable {
                 copy.id, .incoming, committed: request.committed, evictedUpTo: request.evictedUpTo,
                 counts: request.evictedCounts))
         return .held(copy.last)
+    }
+
+    /// Checks that the replica rejects all earlier terms after it has replied to a primary, even if a full copy has
+    /// replaced its state.
+    @inline(__always)
+    private func checkFollowedTerm() {
+        invariant(
+            copy.highestTerm == followedTerm,
+            "the replica of ledger \(copy.id) follows term \(followedTerm), but its highest term is \(copy.highestTerm)")
     }
 
     /// Discards the incoming copy after the primary has stopped sending it.
@@ -144,7 +164,7 @@ public struct Replica: Sendable {
     /// Returns whether a chunk is stale. A primary's log only grows, so a chunk that ends before this replica's entries
     /// of the same term was sent before them.
     private func isOutdated(_ request: CopyRequest) -> Bool {
-        return copy.last.term == request.term && request.position < copy.last
+        copy.last.term == request.term && request.position < copy.last
     }
 
     private func isNextEntry(_ entry: LedgerEntry, _ last: LogPosition, _ term: Term) -> Bool {

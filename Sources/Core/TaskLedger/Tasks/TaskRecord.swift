@@ -161,6 +161,30 @@ public struct TaskRecord: Hashable, Sendable {
     /// Applies an event of this task. An event that is invalid in the current state is ignored, because it may come
     /// from a peer. A correct owner never records such an event.
     mutating func apply(_ event: LedgerEvent) {
+        let (oldStatus, oldRun) = (status, run)
+        applyUnchecked(event)
+        invariant(
+            isLegalTransition(from: oldStatus, inRun: oldRun, by: event),
+            "task \(id) went from \(oldStatus.name) in run \(oldRun) to \(status.name) in run \(run) by \(event)")
+    }
+
+    /// Returns whether `event` may have led to the current status and run. The rules hold for any event, valid or not.
+    private func isLegalTransition(from oldStatus: TaskStatus, inRun oldRun: UInt32, by event: LedgerEvent) -> Bool {
+        if run != oldRun {
+            guard case .retried = event, run == oldRun &+ 1 else { return false }
+            // An unfinished workflow keeps its status when its steps are retried.
+            return oldStatus.isFinal ? !status.isFinal && status != .processing : status == oldStatus
+        }
+        if status == oldStatus { return true }
+        if oldStatus.isFinal || oldStatus == .processing && lease != nil { return false }
+        if status.isFinal { return lease == nil && due == nil && finishedAt != nil }
+        switch (status, event) {
+        case (.pending, _), (.scheduled, _), (.processing, .leased), (.blocked, .suspended): return true
+        default: return false
+        }
+    }
+
+    private mutating func applyUnchecked(_ event: LedgerEvent) {
         if case .duplicateDiscarded = event { duplicatesDiscarded &+= 1 }
         guard !status.isFinal else {
             switch event {

@@ -1,0 +1,51 @@
+public import ApusPrimitives
+import DequeModule
+
+/// A bounded record of the tasks that a ledger has evicted, so that a late outcome or submission is not treated as new.
+///
+/// The most recent evictions are known exactly. For older evictions, only the highest task ID is known.
+public struct EvictionHistory: Sendable {
+    /// The final statuses of evicted tasks. A full copy carries these counts separately, because it has no records of
+    /// those tasks.
+    public private(set) var counts = TaskCounts()
+    /// Recently evicted tasks with the token of their outcome.
+    private(set) var recent: [TaskID: FencingToken] = [:]  // Bound: `Limits.rememberedEvictions`.
+    /// The keys of `recent`, oldest first.
+    private var order: Deque<TaskID> = []
+    /// Tasks up to this ID may have been evicted although `recent` does not list them.
+    private var horizon: TaskID?
+
+    /// Returns whether the task was evicted recently. Returns false for a task that was evicted long ago.
+    public func contains(_ id: TaskID) -> Bool { recent[id] != nil }
+
+    /// Returns whether an unknown task may have been evicted, in which case it must not be treated as new.
+    func mayContain(_ id: TaskID) -> Bool { recent[id] != nil || horizon.map { id <= $0 } ?? false }
+
+    /// Returns the token of a recently evicted task's outcome, used to recognize a later outcome as a duplicate.
+    func finalToken(of id: TaskID) -> FencingToken? { recent[id] }
+
+    /// The highest ID that may have been evicted. A full copy carries this value in addition to the task records.
+    public var highestID: TaskID? { [recent.keys.max(), horizon].compactMap(\.self).max() }
+
+    /// Records the eviction of a finished task.
+    mutating func add(_ record: TaskRecord) {
+        recent[record.id] = record.finalToken ?? FencingToken(run: record.run, term: Term(0), attempt: 0)
+        order.append(record.id)
+        while order.count > Limits.rememberedEvictions, let oldest = order.popFirst() {
+            recent[oldest] = nil
+            raiseHorizon(to: oldest)
+        }
+        if !record.spec.isWorkflow { counts[record.status.rawValue] &+= 1 }
+    }
+
+    /// Records that tasks up to `id` may have been evicted, and replaces the counts if they are given.
+    mutating func raiseHorizon(to id: TaskID?, counts: TaskCounts? = nil) {
+        horizon = [id, horizon].compactMap(\.self).max()
+        if let counts { self.counts = counts }
+    }
+}
+
+extension Limits {
+    /// The number of evicted tasks that a ledger still recognizes.
+    public static let rememberedEvictions = 65_536
+}
