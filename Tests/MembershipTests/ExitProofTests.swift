@@ -241,7 +241,7 @@ import Testing
         var rig = GossipRig(peers: ["b", "c", "d"])
         _ = rig.receiveRumors([dead("b", by: "c")], from: "c")
         #expect(rig.receiveRumors([suspect("b", by: "c", proof: true)], from: "c").pings(to: "b").count == 1)
-        #expect(rig.machine.probes.isEmpty)
+        #expect(rig.machine.probes.own.isEmpty)
     }
 
     @Test func secondRefutationOverridesExitProof() {

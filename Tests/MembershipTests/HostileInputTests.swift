@@ -97,9 +97,9 @@ import Testing
         }
         #expect(deathDeclarations <= 1)
         #expect(rig.machine.members.count <= Self.names.count)
-        #expect(rig.machine.seeds.count <= GossipLimits.seeds)
-        #expect(rig.machine.probes.count <= GossipLimits.probes)
-        #expect(rig.machine.relays.count <= GossipLimits.relays)
+        #expect(rig.machine.joins.seeds.count <= GossipLimits.seeds)
+        #expect(rig.machine.probes.own.count <= GossipLimits.probes)
+        #expect(rig.machine.probes.relayed.count <= GossipLimits.relays)
         #expect(rig.machine.queue.count <= GossipLimits.rumors)
         #expect(rig.machine.evidence.count <= GossipLimits.evidence)
     }

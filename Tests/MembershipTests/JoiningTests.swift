@@ -88,8 +88,8 @@ import Testing
     @Test func seedsAreBounded() {
         var rig = GossipRig()
         for number in 0..<100 { _ = rig.handle(.join(seeds: [address("n\(number)")])) }
-        #expect(rig.machine.seeds.count == GossipLimits.seeds)
-        #expect(rig.machine.seeds.last == address("n99"))
+        #expect(rig.machine.joins.seeds.count == GossipLimits.seeds)
+        #expect(rig.machine.joins.seeds.last == address("n99"))
     }
 
     @Test func connectedNodePeriodicallyContactsSeedsAndDeadMembers() {

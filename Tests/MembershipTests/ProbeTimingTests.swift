@@ -67,19 +67,19 @@ import Testing
 
     @Test func timeoutsAdaptToSlowNetworkWithoutSuspicion() {
         let rig = Self.makeRig(ackDelays: ["b": .milliseconds(150), "c": .milliseconds(160), "d": .milliseconds(170)])
-        #expect(rig.machine.timing.probe >= .milliseconds(750))
+        #expect(rig.machine.pacing.timing.probe >= .milliseconds(750))
         #expect(rig.machine.localHealthScore == 0)
         #expect(["b", "c", "d"].map { rig.state($0) } == [.alive, .alive, .alive])
     }
 
     @Test func oneSlowMemberDoesNotLengthenProbes() {
         let rig = Self.makeRig(ackDelays: ["b": .milliseconds(150), "c": .milliseconds(1), "d": .milliseconds(1)])
-        #expect(rig.machine.timing.probe == .milliseconds(200))
+        #expect(rig.machine.pacing.timing.probe == .milliseconds(200))
     }
 
     @Test func suspicionTimeoutScalesWithProbeDuration() {
         var rig = Self.makeRig(ackDelays: ["b": .milliseconds(200), "c": .milliseconds(200)])
-        #expect(rig.machine.timing.probe == .seconds(1))
+        #expect(rig.machine.pacing.timing.probe == .seconds(1))
         _ = rig.receiveRumors([suspect("b", by: "c"), suspect("b", by: "a")], from: "c")
         let suspicion = rig.machine.suspicions.first
         #expect(suspicion?.shortest == .seconds(4))

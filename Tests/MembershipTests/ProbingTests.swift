@@ -235,7 +235,7 @@ import Testing
 
     @Test func ackImprovesHealthAndPoorHealthExtendsTimeouts() throws {
         var rig = GossipRig(peers: ["b", "c"])
-        rig.machine.health.worsen(by: 3)
+        rig.machine.pacing.health.worsen(by: 3)
         let sequence = try #require(rig.handle(.connectionLost(id("b"))).pings(to: "b").first)
         let early = rig.run(for: .milliseconds(319))
         #expect(early.pingRequests.isEmpty)
@@ -303,11 +303,11 @@ import Testing
             _ = rig.receive(
                 .pingRequest(sequence: number, target: id("x"), address: address("x")), from: "b")
         }
-        #expect(rig.machine.relays.count == GossipLimits.relays)
+        #expect(rig.machine.probes.relayed.count == GossipLimits.relays)
         let effects = rig.receive(.pingRequest(sequence: 9999, target: id("x"), address: address("x")), from: "b")
         #expect(effects.bodies(to: "b") == [.nack(sequence: 9999)])
         _ = rig.run(for: .seconds(3), acking: ["b"])
-        #expect(rig.machine.relays.isEmpty)
+        #expect(rig.machine.probes.relayed.isEmpty)
     }
 
     // MARK: Hints
@@ -341,7 +341,7 @@ import Testing
     @Test func probesInFlightAreBounded() {
         var rig = GossipRig(peers: (0..<100).map { "n\($0)" })
         for number in 0..<100 { _ = rig.handle(.connectionLost(id("n\(number)"))) }
-        #expect(rig.machine.probes.count == GossipLimits.probes)
+        #expect(rig.machine.probes.own.count == GossipLimits.probes)
     }
 
     @Test func loadAndViewNumberArePiggybackedAndReported() {

@@ -44,7 +44,7 @@ extension GossipProtocol {
         if message.cluster == cluster { return true }
         let isKnown = table[message.sender]?.state.isLiving ?? false
         if message.cluster == 0 { return isKnown || message.body == .join }
-        guard cluster == 0, isKnown || seeds.contains(address) else { return false }
+        guard cluster == 0, isKnown || joins.seeds.contains(address) else { return false }
         cluster = message.cluster
         return true
     }

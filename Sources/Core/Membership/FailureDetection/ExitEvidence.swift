@@ -69,7 +69,7 @@ extension GossipProtocol {
         } else if isNew {
             queue.enqueue(.suspect(known.id, known.incarnation, by: witness, hasProof: true))
         }
-        if isNew { isUrgent = true }
+        if isNew { timers.markUrgent() }
         // Pings on every report, because an earlier ping or its error response may have been lost.
         if mayConfirm { pingToConfirmExit(of: known, at: now, into: &effects) }
     }
@@ -111,15 +111,15 @@ extension GossipProtocol {
     /// Pings the accused to find out whether its port is closed. Sends the ping even during a probe, whose ping may
     /// have preceded the exit.
     private mutating func pingToConfirmExit(of record: MemberRecord, at now: Instant, into effects: inout [Effect]) {
-        if let probe = probes.first(where: { $0.target == record.id }) {
+        if let index = probes.index(of: record.id) {
             send(
-                .ping(sequence: probe.sequence, target: record.id), to: record.profile.gossip,
+                .ping(sequence: probes.own[index].sequence, target: record.id), to: record.profile.gossip,
                 leadingRumors: suspicionRumors(about: record.id), into: &effects)
         } else if record.state.isLiving, let index = table.index(of: record.id.name) {
             startProbe(of: index, at: now, into: &effects)
         } else {
             send(
-                .ping(sequence: allocateSequenceNumber(), target: record.id), to: record.profile.gossip, into: &effects)
+                .ping(sequence: probes.allocateSequenceNumber(), target: record.id), to: record.profile.gossip, into: &effects)
         }
     }
 
@@ -157,7 +157,7 @@ extension GossipProtocol {
     mutating func publishProvenExit(_ record: MemberRecord, as rumor: Rumor, into effects: inout [Effect]) {
         table.insertOrReplace(record)
         queue.enqueue(rumor)
-        isUrgent = true
+        timers.markUrgent()
         effects.append(.memberChanged(record, was: record.state))
     }
 }

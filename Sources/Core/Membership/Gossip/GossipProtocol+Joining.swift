@@ -3,30 +3,19 @@ import ApusPrimitives
 /// Handles joining, leaving and rejoining the cluster.
 extension GossipProtocol {
     mutating func join(_ addresses: [Address], at now: Instant, into effects: inout [Effect]) {
-        for address in addresses where !seeds.contains(address) { seeds.append(address) }
-        seeds.removeFirst(max(0, seeds.count - GossipLimits.seeds))
+        joins.addSeeds(addresses)
         guard phase == .active else { return }
         sendJoins(to: nonMemberAddresses(among: addresses), into: &effects)
-        if table.livingCount == 0 { startJoinBackoff(at: now) }
+        if table.livingCount == 0 { joins.startBackoff(at: now, settings) }
     }
 
     /// Retries joining. A node without peers contacts all seeds and dead members. A node with peers contacts a few of
     /// them, so that a partition eventually heals.
     mutating func rejoin(at now: Instant, into effects: inout [Effect]) {
         let dead = table.rows.filter { $0.state == .dead }.sorted { $0.since > $1.since }
-        let candidates = nonMemberAddresses(among: seeds + dead.map(\.profile.gossip))
-        if table.livingCount == 0 {
-            joinAttempts += 1
-            nextRejoin = now + settings.joinDelay(attempts: joinAttempts)
-            sendJoins(to: candidates, into: &effects)
-        } else {
-            nextRejoin = now + settings.rejoinInterval
-            guard !candidates.isEmpty else { return }
-            let count = min(GossipLimits.rejoinTargets, candidates.count)
-            let start = rejoinCursor % candidates.count
-            rejoinCursor = start + count
-            sendJoins(to: (start..<start + count).map { candidates[$0 % candidates.count] }, into: &effects)
-        }
+        let candidates = nonMemberAddresses(among: joins.seeds + dead.map(\.profile.gossip))
+        let targets = joins.beginAttempt(among: candidates, hasPeers: table.livingCount > 0, at: now, settings)
+        sendJoins(to: targets, into: &effects)
     }
 
     /// Returns the distinct addresses that belong neither to this node nor to a living member.
@@ -43,24 +32,17 @@ extension GossipProtocol {
     /// one of the two nodes immediately rejoins under a new generation.
     private mutating func sendJoins(to addresses: [Address], into effects: inout [Effect]) {
         for address in addresses.prefix(GossipLimits.seeds) {
-            awaitsWelcome = true
+            joins.awaitsWelcome = true
             let deathRumors = table.rows.filter { $0.state == .dead && $0.profile.gossip == address }
                 .map { Rumor($0, reportedBy: own.id.name) }
             send(.join, to: address, leadingRumors: [ownRumor] + deathRumors, into: &effects)
         }
     }
 
-    mutating func startJoinBackoff(at now: Instant) {
-        joinAttempts = 0
-        nextRejoin = now + settings.joinDelay(attempts: 0)
-    }
-
-    mutating func endJoinBackoff(at now: Instant) { nextRejoin = now + settings.rejoinInterval }
-
     // MARK: Push-pull
 
     mutating func beginPushPull(at now: Instant, into effects: inout [Effect]) {
-        nextPushPull = now + settings.pushPullInterval
+        timers.nextPushPull = now + settings.pushPullInterval
         let horizon = now - settings.tombstoneLifetime
         table.removeTombstones { $0.since < horizon }
         let candidates = table.livingIndices.filter { table.rows[$0].state == .alive }
@@ -120,16 +102,15 @@ extension GossipProtocol {
         own.state = .left
         own.since = now
         probes.removeAll()
-        relays.removeAll()
         queue.enqueue(ownRumor)
-        isUrgent = true
+        timers.markUrgent()
         phase = .leaving(next: now + settings.urgentInterval, rounds: 1)
     }
 
     mutating func repeatLeaveAnnouncement(at now: Instant) {
         guard case .leaving(let next, let rounds) = phase, next <= now else { return }
         phase = .leaving(next: now + settings.urgentInterval, rounds: rounds + 1)
-        isUrgent = true
+        timers.markUrgent()
     }
 
     /// Finishes leaving once the announcement has been sent often enough, no peers remain, or the round limit is
@@ -154,19 +135,18 @@ extension GossipProtocol {
         phase = .active
         isDeclaredDead = false
         nameConflict = nil
-        health = LocalHealth(levels: settings.localHealthLevels)
+        pacing.health = LocalHealth(levels: settings.localHealthLevels)
         probes.removeAll()
-        relays.removeAll()
         evidence.removeAll()
         for index in suspicions.indices { suspicions[index].postpone(by: now - suspicions[index].startedAt) }
         queue.removeAll()
         let dead = table.rows.filter { $0.state == .dead }.map(\.profile.gossip)
         table.removeTombstones { $0.state == .dead }
-        nextPeriod = now
-        nextRejoin = now + settings.rejoinInterval
-        nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
+        timers.nextPeriod = now
+        joins.scheduleRegularAttempt(at: now, settings)
+        timers.nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
         queue.enqueue(ownRumor)
-        isUrgent = true
-        join(seeds + dead, at: now, into: &effects)
+        timers.markUrgent()
+        join(joins.seeds + dead, at: now, into: &effects)
     }
 }

@@ -43,7 +43,7 @@ extension GossipProtocol {
             rejectedMembers += 1
             return
         }
-        if table.livingCount == 0 { endJoinBackoff(at: now) }
+        if table.livingCount == 0 { joins.scheduleRegularAttempt(at: now, settings) }
         let record = MemberRecord(id: id, profile: profile, incarnation: incarnation, since: now)
         table.insertOrReplace(record)
         order.insert(id.name, using: &random)
@@ -121,11 +121,11 @@ extension GossipProtocol {
         if let index = suspicions.firstIndex(where: { $0.subject == known.id }) {
             isNew = suspicions[index].confirm(by: accuser, at: now) || isNew
         } else {
-            let shortest = settings.shortestSuspicion(members: livingCount, at: timing)
+            let shortest = settings.shortestSuspicion(members: livingCount, at: pacing.timing)
             suspicions.append(
                 Suspicion(
                     of: known.id, at: now, by: accuser, shortest: shortest,
-                    longest: shortest * (settings.hasLifeguard ? settings.suspicionSpread : 1), grace: timing.probe,
+                    longest: shortest * (settings.hasLifeguard ? settings.suspicionSpread : 1), grace: pacing.timing.probe,
                     confirmationsNeeded: settings.confirmationsNeeded(members: livingCount)))
             record.state = .suspect
             record.since = now
@@ -156,11 +156,11 @@ extension GossipProtocol {
         table.insertOrReplace(record)
         order.remove(known.id.name)
         suspicions.removeAll { $0.subject == known.id }
-        probes.removeAll { $0.target == known.id }
+        probes.cancelProbe(of: known.id)
         queue.enqueue(rumor)
-        isUrgent = true
+        timers.markUrgent()
         effects.append(.memberChanged(record, was: known.state))
-        if table.livingCount == 0, known.state.isLiving { startJoinBackoff(at: now) }
+        if table.livingCount == 0, known.state.isLiving { joins.startBackoff(at: now, settings) }
     }
 
     /// Declares dead every suspect whose suspicion has timed out.

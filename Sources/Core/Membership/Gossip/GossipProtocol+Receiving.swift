@@ -22,7 +22,7 @@ extension GossipProtocol {
                 message, known: table.rows[index], from: address, at: now, into: &effects)
         }
         let isUnknownSender = index.map { table.rows[$0].id.generation != sender.generation } ?? true
-        let needsState = table.livingCount == 0 || awaitsWelcome && isUnknownSender
+        let needsState = table.livingCount == 0 || joins.awaitsWelcome && isUnknownSender
         var corrections: [Rumor] = []
         if !message.rumors.isEmpty {
             let source = RumorSource(id: sender, viewNumber: message.viewNumber)
@@ -115,13 +115,13 @@ extension GossipProtocol {
         case .ack(let sequence, let member):
             handleAck(sequence, of: member, from: message.sender, at: now, into: &effects)
         case .nack(let sequence):
-            handleNack(sequence, from: message.sender)
+            probes.recordNack(sequence, from: message.sender.name)
         case .join:
             if phase == .active, consumeReplyBudget() { send(makeWelcomeMessage(), to: address, into: &effects) }
             return
         case .welcome:
             if isKnown, needsState {
-                awaitsWelcome = false
+                joins.awaitsWelcome = false
                 effects.append(.pushPull(message.sender))
             }
             return

@@ -30,7 +30,7 @@ extension GossipProtocol {
             if incarnation > own.incarnation { announceAlive(above: incarnation) }
         case .suspect(_, let incarnation, _, _):
             if incarnation >= own.incarnation {
-                health.worsen()
+                pacing.health.worsen()
                 announceAlive(above: incarnation)
             }
             corrections.append(ownRumor)
@@ -50,7 +50,7 @@ extension GossipProtocol {
     mutating func announceAlive(above incarnation: Incarnation) {
         own.incarnation = max(own.incarnation, incarnation).next
         queue.enqueue(ownRumor)
-        isUrgent = true
+        timers.markUrgent()
     }
 
     mutating func acceptOwnDeath(declaredBy source: RumorSource, into effects: inout [Effect]) {
@@ -90,7 +90,7 @@ extension GossipProtocol {
         guard let known = nameConflict, known.generation == sender.generation, !known.isReported, consumeReplyBudget()
         else { return }
         // Reuses the sequence number, because the other process may send more messages before its ack arrives.
-        let sequence = known.sequence ?? allocateSequenceNumber()
+        let sequence = known.sequence ?? probes.allocateSequenceNumber()
         nameConflict?.sequence = sequence
         send(.ping(sequence: sequence, target: sender), to: address, into: &effects)
     }

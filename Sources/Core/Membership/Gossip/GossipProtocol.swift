@@ -70,31 +70,12 @@ public struct GossipProtocol: Sendable {
     var queue = RumorQueue()
     var suspicions: [Suspicion] = []
     var evidence: [ExitEvidence] = []
-    var probes: [Probe] = []
-    var relays: [RelayedProbe] = []
-    var health: LocalHealth
-    var roundTrip = RoundTripEstimator()
-    var timing: ProbeTiming
-    var nextSequence: UInt32
-
-    var seeds: [Address] = []
-    /// The number of join attempts since this node last had a living peer.
-    var joinAttempts = 0
-    /// Whether a join was sent and no welcome has arrived yet.
-    var awaitsWelcome = false
-    /// The position in the list of seeds and dead members at which the next rejoin attempt continues.
-    var rejoinCursor = 0
-
-    /// The start of the next protocol period. Nil before the first event.
-    var nextPeriod: Instant?
-    var nextRejoin = Instant.distantFuture
-    var nextPushPull = Instant.distantFuture
+    var probes: ProbeTable
+    var pacing: ProbePacing
+    var joins = JoinSchedule()
+    var timers = GossipTimers()
     /// The number of unsolicited replies sent in the current period.
     var unsolicitedReplies = 0
-    /// Whether the current event produced urgent rumors, which are sent when the event has been handled.
-    var isUrgent = false
-    /// The time at which urgent rumors are sent again, in case the first messages were lost.
-    var nextRepeat = Instant.distantFuture
     /// Whether the caller has been notified that this generation must be replaced.
     var isDeclaredDead = false
     /// The highest known generation of this node's name that is above the node's own generation.
@@ -124,10 +105,9 @@ public struct GossipProtocol: Sendable {
         own = MemberRecord(id: myself, profile: profile, since: .zero)
         own.viewNumber = viewNumber
         self.settings = settings
-        health = LocalHealth(levels: settings.localHealthLevels)
-        timing = ProbeTiming(settings, roundTrip: .zero)
+        pacing = ProbePacing(settings)
         random = SeededGenerator(seed: seed)
-        nextSequence = UInt32(truncatingIfNeeded: random.next())
+        probes = ProbeTable(firstSequence: UInt32(truncatingIfNeeded: random.next()))
     }
 
     // MARK: Queries
@@ -135,7 +115,7 @@ public struct GossipProtocol: Sendable {
     public var myself: NodeID { own.id }
     public var incarnation: Incarnation { own.incarnation }
     /// This node's local health score, where 0 is healthy.
-    public var localHealthScore: Int { health.score }
+    public var localHealthScore: Int { pacing.health.score }
 
     /// All known members sorted by name, including this node and the dead and left members.
     public var members: [MemberRecord] {
@@ -161,10 +141,8 @@ public struct GossipProtocol: Sendable {
         case .leaving(let next, _): return next
         case .active: break
         }
-        guard let nextPeriod else { return .zero }
-        var earliest = min(min(nextPeriod, nextRejoin), min(nextPushPull, nextRepeat))
-        for probe in probes { earliest = min(earliest, probe.deadline) }
-        for relay in relays { earliest = min(earliest, relay.deadline) }
+        guard let nextTimer = timers.earliest else { return .zero }
+        var earliest = min(nextTimer, joins.nextAttempt, probes.earliestDeadline)
         for suspicion in suspicions { earliest = min(earliest, suspicion.deadline) }
         return earliest
     }
@@ -193,28 +171,26 @@ public struct GossipProtocol: Sendable {
             own.viewNumber = number
             self.cluster = cluster.high
             own.reportedAt = now
-            isUrgent = true
+            timers.markUrgent()
         case .profileChanged(let profile): changeProfile(to: profile)
         case .merge(let records, let peer): mergeRemoteState(records, from: peer, at: now, into: &effects)
         }
         if !evidence.isEmpty { applyProvenExits(at: now, into: &effects) }
-        if isUrgent {
-            isUrgent = false
-            if phase != .gone { sendGossip(toAtMost: settings.fanout, into: &effects) }
-            nextRepeat = now + settings.urgentInterval
+        if timers.takeUrgent(at: now, repeatingAfter: settings.urgentInterval), phase != .gone {
+            sendGossip(toAtMost: settings.fanout, into: &effects)
         }
         finishLeavingIfAnnounced(into: &effects)
         nextDeadline = earliestDeadline
     }
 
     private mutating func startIfNeeded(at now: Instant) {
-        guard nextPeriod == nil else { return }
+        guard timers.nextPeriod == nil else { return }
         own.since = now
         own.reportedAt = now
         // A random offset prevents nodes that start together from probing in lockstep.
-        nextPeriod = now + settings.period * Double.random(in: 0..<1, using: &random)
-        nextRejoin = now + settings.rejoinInterval
-        nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
+        timers.nextPeriod = now + settings.period * Double.random(in: 0..<1, using: &random)
+        joins.scheduleRegularAttempt(at: now, settings)
+        timers.nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
         queue.enqueue(ownRumor)
         nextDeadline = earliestDeadline
     }
@@ -225,14 +201,11 @@ public struct GossipProtocol: Sendable {
         guard now > nextDeadline else { return }
         let gap = now - nextDeadline
         guard gap > settings.pauseThreshold else { return }
-        health.worsen()
-        for index in probes.indices { probes[index].postpone(by: gap) }
+        pacing.health.worsen()
+        probes.compensateForPause(of: gap)
         for index in suspicions.indices { suspicions[index].postpone(by: gap) }
-        relays.removeAll()
-        nextPeriod = nextPeriod.map { max($0, now) }
-        nextRejoin = max(nextRejoin, now)
-        nextPushPull = max(nextPushPull, now)
-        nextRepeat = max(nextRepeat, now)
+        timers.postpone(toAtLeast: now)
+        joins.postpone(toAtLeast: now)
         if case .leaving(let next, let rounds) = phase { phase = .leaving(next: max(next, now), rounds: rounds) }
     }
 
@@ -244,13 +217,10 @@ public struct GossipProtocol: Sendable {
             advanceRelayedProbes(at: now, into: &effects)
             advanceProbes(at: now, into: &effects)
             expireSuspicions(at: now, into: &effects)
-            if nextRepeat <= now {
-                nextRepeat = .distantFuture
-                sendGossip(toAtMost: settings.fanout, into: &effects)
-            }
-            if let due = nextPeriod, due <= now { beginProtocolPeriod(at: now, into: &effects) }
-            if nextRejoin <= now { rejoin(at: now, into: &effects) }
-            if nextPushPull <= now { beginPushPull(at: now, into: &effects) }
+            if timers.takeDueRepeat(at: now) { sendGossip(toAtMost: settings.fanout, into: &effects) }
+            if let due = timers.nextPeriod, due <= now { beginProtocolPeriod(at: now, into: &effects) }
+            if joins.nextAttempt <= now { rejoin(at: now, into: &effects) }
+            if timers.nextPushPull <= now { beginPushPull(at: now, into: &effects) }
         }
     }
 }

@@ -1,0 +1,105 @@
+import ApusPrimitives
+
+/// The pings that await an ack: this node's own probes, and the pings that it relays for other members. Each has a
+/// distinct sequence number.
+struct ProbeTable: Sendable {
+    /// This node's probes, at most one per member and `GossipLimits.probes` in total.
+    private(set) var own: [Probe] = []
+    private(set) var relayed: [RelayedProbe] = []
+    private var nextSequence: UInt32
+
+    init(firstSequence: UInt32) { nextSequence = firstSequence }
+
+    mutating func allocateSequenceNumber() -> UInt32 {
+        defer { nextSequence &+= 1 }
+        return nextSequence
+    }
+
+    var earliestDeadline: Instant {
+        var earliest = Instant.distantFuture
+        for probe in own { earliest = min(earliest, probe.deadline) }
+        for relay in relayed { earliest = min(earliest, relay.deadline) }
+        return earliest
+    }
+
+    /// Postpones this node's probes after a pause, and drops the relayed pings, whose origins have stopped waiting.
+    mutating func compensateForPause(of gap: Duration) {
+        for index in own.indices { own[index].postpone(by: gap) }
+        relayed.removeAll()
+    }
+
+    mutating func removeAll() {
+        own.removeAll()
+        relayed.removeAll()
+    }
+
+    // MARK: Own probes
+
+    /// Returns the position in `own` of the member's probe, or nil if none is in progress.
+    func index(of target: NodeID) -> Int? { own.firstIndex { $0.target == target } }
+
+    /// Adds a probe and returns its sequence number. Returns nil if the member is being probed or the table is full.
+    mutating func start(_ target: NodeID, at now: Instant, timeout: Duration, duration: Duration) -> UInt32? {
+        guard own.count < GossipLimits.probes, index(of: target) == nil else { return nil }
+        let sequence = allocateSequenceNumber()
+        own.append(
+            Probe(target: target, sequence: sequence, startedAt: now, directDeadline: now + timeout, end: now + duration))
+        return sequence
+    }
+
+    mutating func setDirectDeadline(_ deadline: Instant?, at index: Int) { own[index].directDeadline = deadline }
+
+    mutating func setHelpers(_ helpers: [NodeName], at index: Int) { own[index].helpers = helpers }
+
+    /// Records a nack, unless it is a duplicate or its sender is not a helper of the probe.
+    mutating func recordNack(_ sequence: UInt32, from sender: NodeName) {
+        guard let index = own.firstIndex(where: { $0.sequence == sequence }), own[index].helpers.contains(sender),
+            !own[index].nacks.contains(sender)
+        else { return }
+        own[index].nacks.append(sender)
+    }
+
+    /// Removes and returns the probe that an ack completes. The ack must come from the target or from a helper.
+    mutating func takeAcknowledged(_ sequence: UInt32, of member: NodeID, from sender: NodeID) -> Probe? {
+        guard let index = own.firstIndex(where: { $0.sequence == sequence }), own[index].target == member,
+            sender == member || own[index].helpers.contains(sender.name)
+        else { return nil }
+        own.swapAt(index, own.count - 1)
+        return own.removeLast()
+    }
+
+    /// Removes and returns the probes that have ended without an ack.
+    mutating func takeFailed(at now: Instant) -> [Probe] {
+        let failed = own.filter { $0.end <= now }
+        if !failed.isEmpty { own.removeAll { $0.end <= now } }
+        return failed
+    }
+
+    mutating func cancelProbe(of target: NodeID) { own.removeAll { $0.target == target } }
+
+    // MARK: Relayed pings
+
+    var canRelay: Bool { relayed.count < GossipLimits.relays }
+
+    mutating func addRelay(_ relay: RelayedProbe) { relayed.append(relay) }
+
+    /// Removes and returns the relayed ping that an ack completes. The ack must come from the target itself.
+    mutating func takeAcknowledgedRelay(_ sequence: UInt32, of member: NodeID, from sender: NodeID) -> RelayedProbe? {
+        guard let index = relayed.firstIndex(where: { $0.sequence == sequence }), relayed[index].target == member,
+            sender == member
+        else { return nil }
+        return relayed.remove(at: index)
+    }
+
+    /// Returns the relayed pings whose origins need a nack now, and removes the relayed pings that have ended.
+    mutating func advanceRelays(to now: Instant) -> [RelayedProbe] {
+        guard !relayed.isEmpty else { return [] }
+        var overdue: [RelayedProbe] = []
+        for index in relayed.indices where relayed[index].nackDeadline.map({ $0 <= now }) ?? false {
+            relayed[index].nackDeadline = nil
+            overdue.append(relayed[index])
+        }
+        relayed.removeAll { $0.end <= now }
+        return overdue
+    }
+}

@@ -1,0 +1,38 @@
+import ApusPrimitives
+
+/// The times at which the gossip protocol next sends messages on its own initiative.
+struct GossipTimers: Sendable {
+    /// The start of the next protocol period. Nil before the first event.
+    var nextPeriod: Instant?
+    var nextPushPull = Instant.distantFuture
+    /// The time at which urgent rumors are sent again, in case the first messages were lost.
+    private var nextRepeat = Instant.distantFuture
+    /// Whether the current event produced urgent rumors, which are sent when the event has been handled.
+    private var hasUrgentRumors = false
+
+    /// The earliest of the times. Nil before the first event.
+    var earliest: Instant? { nextPeriod.map { min($0, nextPushPull, nextRepeat) } }
+
+    mutating func markUrgent() { hasUrgentRumors = true }
+
+    /// Returns whether urgent rumors must be sent now. If so, clears the mark and schedules their repetition.
+    mutating func takeUrgent(at now: Instant, repeatingAfter interval: Duration) -> Bool {
+        guard hasUrgentRumors else { return false }
+        hasUrgentRumors = false
+        nextRepeat = now + interval
+        return true
+    }
+
+    /// Returns whether urgent rumors must be repeated now. They are repeated only once.
+    mutating func takeDueRepeat(at now: Instant) -> Bool {
+        guard nextRepeat <= now else { return false }
+        nextRepeat = .distantFuture
+        return true
+    }
+
+    mutating func postpone(toAtLeast now: Instant) {
+        nextPeriod = nextPeriod.map { max($0, now) }
+        nextPushPull = max(nextPushPull, now)
+        nextRepeat = max(nextRepeat, now)
+    }
+}
