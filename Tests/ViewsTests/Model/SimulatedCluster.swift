@@ -12,9 +12,7 @@ struct Violation: Error, CustomStringConvertible {
 enum Flaw: Hashable, CustomStringConvertible {
     case environment(EnvironmentFlaw)
     /// A bug inside the agreement state machine.
-    case mutation(ViewAgreement.Mutation)
-
-    static let all = EnvironmentFlaw.allCases.map(Flaw.environment) + ViewAgreement.Mutation.allCases.map(Flaw.mutation)
+    case mutation(AgreementBug)
 
     var description: String {
         switch self {
@@ -32,6 +30,28 @@ enum Flaw: Hashable, CustomStringConvertible {
         case .environment, .mutation: false
         }
     }
+}
+
+/// A bug inside `ViewAgreement`. The faulty code exists only in `Tests/Simulator/planted-bugs.patch`.
+enum AgreementBug: String, CaseIterable {
+    /// An unconfirmed process claims a view number and decides the view with that claim.
+    case claimUnconfirmed = "views-claim-unconfirmed"
+    /// One of two voters continues alone without an exit proof.
+    case aloneWithoutProof = "alone-without-proof"
+    /// The exit proof for an earlier process is applied to its successor.
+    case staleProof = "views-stale-proof"
+    /// A voter that decides alone ignores the view that it accepted earlier.
+    case aloneIgnoresAccepted = "views-alone-ignores-accepted"
+    /// A surviving minority forces a view without exit proofs for the other voters.
+    case forceWithoutProof = "views-force-without-proof"
+    /// A starting process does not wait for confirmation from a majority.
+    case coldStartWithoutMajority = "views-cold-start-without-majority"
+
+    /// Whether this build contains the bugs.
+    static let arePlanted = false
+
+    /// Enables one bug for the whole process, or none.
+    static func plant(_ bug: AgreementBug?) {}
 }
 
 /// A bug that is injected outside the agreement state machine.
@@ -160,7 +180,6 @@ struct SimulatedCluster {
         timing.coldStartTimeout = randomMilliseconds(200...4000)
         timing.claimInterval = randomMilliseconds(20...500)
         timing.allowsLocalProof = chance(80)
-        if case .mutation(let mutation) = flaw { timing.mutation = mutation }
         registry.exists = flaw == .environment(.unmarkedClaim) || flaw == .environment(.reusedMark) || chance(60)
         registry.losesData = chance(50)
         allowsPermanentLoss = chance(30)

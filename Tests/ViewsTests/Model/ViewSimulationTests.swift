@@ -72,8 +72,20 @@ import Testing
     }()
 
     /// Verifies that the invariant checks detect the bugs they are meant to detect.
-    @Test(.enabled(if: runsFlawTests, "in a release build, or with APUS_FLAWS=1"), arguments: Flaw.all)
-    func everyInjectedFlawIsDetected(flaw: Flaw) {
+    @Test(.enabled(if: runsFlawTests, "in a release build, or with APUS_FLAWS=1"), arguments: EnvironmentFlaw.allCases)
+    func everyInjectedFlawIsDetected(flaw: EnvironmentFlaw) { Self.expectDetection(of: .environment(flaw)) }
+
+    /// A planted bug affects the whole process, so no other test may run at the same time.
+    @Test(
+        .enabled(if: AgreementBug.arePlanted, "in a build with Tests/Simulator/planted-bugs.patch"), .serialized,
+        arguments: AgreementBug.allCases)
+    func everyPlantedAgreementBugIsDetected(bug: AgreementBug) {
+        AgreementBug.plant(bug)
+        defer { AgreementBug.plant(nil) }
+        Self.expectDetection(of: .mutation(bug))
+    }
+
+    private static func expectDetection(of flaw: Flaw) {
         var tally = Tally()
         let limit = Self.environmentNumber("APUS_SEEDS") ?? 3000
         for seed in 1...limit {

@@ -119,7 +119,8 @@ extension GossipProtocol {
             startProbe(of: index, at: now, into: &effects)
         } else {
             send(
-                .ping(sequence: probes.allocateSequenceNumber(), target: record.id), to: record.profile.gossip, into: &effects)
+                .ping(sequence: probes.allocateSequenceNumber(), target: record.id), to: record.profile.gossip,
+                into: &effects)
         }
     }
 

@@ -43,7 +43,8 @@ struct ProbeTable: Sendable {
         guard own.count < GossipLimits.probes, index(of: target) == nil else { return nil }
         let sequence = allocateSequenceNumber()
         own.append(
-            Probe(target: target, sequence: sequence, startedAt: now, directDeadline: now + timeout, end: now + duration))
+            Probe(
+                target: target, sequence: sequence, startedAt: now, directDeadline: now + timeout, end: now + duration))
         return sequence
     }
 

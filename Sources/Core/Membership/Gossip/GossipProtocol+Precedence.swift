@@ -125,7 +125,8 @@ extension GossipProtocol {
             suspicions.append(
                 Suspicion(
                     of: known.id, at: now, by: accuser, shortest: shortest,
-                    longest: shortest * (settings.hasLifeguard ? settings.suspicionSpread : 1), grace: pacing.timing.probe,
+                    longest: shortest * (settings.hasLifeguard ? settings.suspicionSpread : 1),
+                    grace: pacing.timing.probe,
                     confirmationsNeeded: settings.confirmationsNeeded(members: livingCount)))
             record.state = .suspect
             record.since = now

@@ -271,7 +271,8 @@ public struct LedgerState: Sendable {
         invariant(usage.taskCount == tasks.count, "\(usage.taskCount) of \(tasks.count) tasks are counted")
         invariant(
             processing.count + queues.retrying.count <= usage.unfinishedCount,
-            "\(processing.count) leased and \(queues.retrying.count) retrying of \(usage.unfinishedCount) unfinished tasks")
+            "\(processing.count) leased and \(queues.retrying.count) retrying of \(usage.unfinishedCount) unfinished tasks"
+        )
     }
 
     mutating func markDue(_ id: TaskID) { update(id) { $0.markDue() } }

@@ -105,7 +105,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Appends an event. `takeCommitted` returns `action` once the entry is committed.
     public mutating func append(_ event: LedgerEvent, then action: Action? = nil) {
-        invariant(isValidIfLease(event), "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
+        invariant(
+            isValidIfLease(event), "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
         let position = copy.append(event, in: term)
         uncommittedCost += event.cost
         uncommittedSizes.append(event.cost)
@@ -197,7 +198,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         let last = copy.last.sequence
         invariant(
             committed >= committedBefore && committed == copy.committed,
-            "ledger \(id) moved its commit index from \(committedBefore) to \(committed); its copy has \(copy.committed)")
+            "ledger \(id) moved its commit index from \(committedBefore) to \(committed); its copy has \(copy.committed)"
+        )
         invariant(
             max(committed, durable) <= written && written <= last,
             "ledger \(id) has committed \(committed), synced \(durable) and written \(written) of \(last) entries")
@@ -213,7 +215,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         invariant(
             UInt64(uncommittedSizes.count) == last - max(committed, lastInheritedSequence)
                 && (!uncommittedSizes.isEmpty || uncommittedCost == 0),
-            "ledger \(id) counts \(uncommittedSizes.count) entries and \(uncommittedCost) bytes after \(committed) of \(last)")
+            "ledger \(id) counts \(uncommittedSizes.count) entries and \(uncommittedCost) bytes after \(committed) of \(last)"
+        )
     }
 
     // MARK: Replicas

@@ -54,7 +54,8 @@ public struct Replica: Sendable {
         defer {
             invariant(
                 copy.last >= lastBefore && copy.committed >= committedBefore,
-                "an append moved the replica of ledger \(copy.id) back from \(lastBefore), committed \(committedBefore)")
+                "an append moved the replica of ledger \(copy.id) back from \(lastBefore), committed \(committedBefore)"
+            )
             checkFollowedTerm()
         }
         // An empty request is a probe for the current copy. The remaining chunks of an incoming copy may have been
@@ -125,7 +126,8 @@ public struct Replica: Sendable {
         partialCopy.recordEvictions(upTo: request.evictedUpTo, counts: request.evictedCounts)
         invariant(
             copy.last.term < request.term || partialCopy.last >= copy.last,
-            "a full copy of ledger \(copy.id) up to \(partialCopy.last) drops its own primary's entries up to \(copy.last)")
+            "a full copy of ledger \(copy.id) up to \(partialCopy.last) drops its own primary's entries up to \(copy.last)"
+        )
         superseded = copy
         copy = partialCopy
         records.append(
@@ -141,7 +143,8 @@ public struct Replica: Sendable {
     private func checkFollowedTerm() {
         invariant(
             copy.highestTerm == followedTerm,
-            "the replica of ledger \(copy.id) follows term \(followedTerm), but its highest term is \(copy.highestTerm)")
+            "the replica of ledger \(copy.id) follows term \(followedTerm), but its highest term is \(copy.highestTerm)"
+        )
     }
 
     /// Discards the incoming copy after the primary has stopped sending it.

@@ -38,18 +38,21 @@ extension ViewAgreement {
                 return
             }
             recordPromise(ballot)
+            invariant(
+                record.promised == ballot, "a view is accepted in ballot \(ballot), which is not the promised one")
             record.accepted = AcceptedView(ballot: ballot, view: view)
-            isRecordDirty = true
+            writes.markDirty()
         }
         replyWhenDurable(sender, .accepted(ballot), into: &effects)
         deferOwnProposal(to: ballot, at: now)
     }
 
     private mutating func recordPromise(_ ballot: Ballot) {
+        invariant(record.promised.map { $0 <= ballot } ?? true, "the promise would go back to ballot \(ballot)")
         highestRound = max(highestRound, ballot.round)
         guard record.promised != ballot else { return }
         record.promised = ballot
-        isRecordDirty = true
+        writes.markDirty()
     }
 
     /// Replies to a proposer, which may be this node, once the record that the reply reflects is on disk.
@@ -59,9 +62,9 @@ extension ViewAgreement {
         guard let view = record.view else { return }
         let message = makeMessage(body, about: view.number &+ 1)
         if proposer.id == myself.id {
-            deferUntilDurable(.count(message))
+            writes.deferUntilDurable(.count(message))
         } else {
-            deferUntilDurable(.send(message, to: proposer.id.name, address: proposer.address))
+            writes.deferUntilDurable(.send(message, to: proposer.id.name, address: proposer.address))
         }
     }
 }

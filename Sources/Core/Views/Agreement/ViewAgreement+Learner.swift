@@ -48,23 +48,21 @@ extension ViewAgreement {
         record.view = view
         record.promised = nil
         record.accepted = nil
-        isRecordDirty = true
+        writes.markDirty()
         // Drops pending votes for the decided view. They are useless, and the record that they reflect may never be
         // written.
-        deferredActions.removeAll { if case .install = $0.what { false } else { true } }
+        writes.dropVotes()
         attempt = nil
         desired = nil
         proposeAt = nil
         failures = 0
         highestRound = 0
-        confirmations = []
-        hasSeenRunningVoter = false
+        confirmation.discardReports()
         claimed = nil
         claimAt = nil
-        newestSeen = newestSeen.filter { view.voters.contains($0.key) }
-        newestProvenExited = newestProvenExited.filter { view.voters.contains($0.key) }
-        confirmAt = isConfirmed || view.member(myself.id) != nil ? nil : now
-        deferUntilDurable(.install(view))
+        peers.removeGenerations(exceptFor: view.voters)
+        confirmation.scheduleRequest(at: view.member(myself.id) != nil ? nil : now)
+        writes.deferUntilDurable(.install(view))
     }
 
     mutating func install(_ view: View, at now: Instant, into effects: inout [Effect]) {
@@ -72,10 +70,10 @@ extension ViewAgreement {
         effects.append(.install(view))
         let isNewest = record.view?.number == view.number
         if view.member(myself.id) != nil {
-            setConfirmed(into: &effects)
+            if confirmation.confirm() { effects.append(.confirmed) }
             endColdStart(at: now, into: &effects)
             scheduleProposalIfNeeded(at: now)
-        } else if isNewest, isMajority(confirmations) {
+        } else if isNewest, isMajority(confirmation.voters) {
             confirmByMajority(at: now, into: &effects)
         }
     }
@@ -84,11 +82,10 @@ extension ViewAgreement {
         let known = record.view?.number ?? 0
         let reply: ViewMessage
         if let view = record.view, message.isRequestAbout(olderThan: view.number) {
-            reply = self.makeMessage(.decided(view), about: view.number)
+            reply = makeMessage(.decided(view), about: view.number)
         } else {
-            let isRunning = isConfirmed && coldStartUntil == nil
             let requester = message.sender.id.generation
-            reply = self.makeMessage(.current(requester: requester, isRunning: isRunning), about: known)
+            reply = makeMessage(.current(requester: requester, isRunning: confirmation.isRunning), about: known)
         }
         effects.append(.send(reply, to: message.sender.id.name, address: message.sender.address))
     }
@@ -108,9 +105,8 @@ extension ViewAgreement {
     // MARK: Confirmation after a restart
 
     mutating func requestConfirmation(at now: Instant, into effects: inout [Effect]) {
-        confirmAt = nil
-        guard !isConfirmed, let view = record.view else { return }
-        confirmAt = now + settings.confirmationInterval
+        guard !isConfirmed, let view = record.view else { return confirmation.scheduleRequest(at: nil) }
+        confirmation.scheduleRequest(at: now + settings.confirmationInterval)
         // A restart interrupted a ballot whose view may have been chosen, so this voter must finish the decision.
         if record.accepted != nil, proposeAt == nil, attempt == nil {
             proposeAt = now + decisionTimeout + rankDelay * rank
@@ -133,28 +129,26 @@ extension ViewAgreement {
         }
         let isVoter = view.voters.contains(message.sender.voter)
         if isVoter, isRunning {
-            hasSeenRunningVoter = true
+            confirmation.recordRunningVoter()
             if isConfirmed { endColdStart(at: now, into: &effects) }
         }
         countConfirmation(from: message.sender.voter, at: now, into: &effects)
     }
 
     private mutating func countConfirmation(from voter: StoreHolder, at now: Instant, into effects: inout [Effect]) {
-        guard !isConfirmed, let view = record.view, view.voters.contains(voter), !confirmations.contains(voter) else {
-            return
-        }
-        confirmations.append(voter)
-        let isEnough = isMajority(confirmations) || settings.mutation == .coldStartWithoutMajority
-        if isEnough, installed?.number == view.number { confirmByMajority(at: now, into: &effects) }
+        guard let view = record.view, view.voters.contains(voter), confirmation.addReport(from: voter) else { return }
+        guard isMajority(confirmation.voters), installed?.number == view.number else { return }
+        confirmByMajority(at: now, into: &effects)
     }
 
     /// Confirms this process after a majority has reported no later view. If none of those voters was running, the
     /// whole cluster was down, and a cold start begins.
     private mutating func confirmByMajority(at now: Instant, into effects: inout [Effect]) {
-        guard !isConfirmed else { return }
-        setConfirmed(into: &effects)
-        guard !hasSeenRunningVoter else { return scheduleProposalIfNeeded(at: now) }
-        coldStartUntil = now + settings.coldStartTimeout
+        guard confirmation.confirm() else { return }
+        effects.append(.confirmed)
+        guard confirmation.beginColdStartIfNeeded(until: now + settings.coldStartTimeout) else {
+            return scheduleProposalIfNeeded(at: now)
+        }
         endColdStartIfAllVotersPresent(at: now, into: &effects)
     }
 
@@ -163,27 +157,19 @@ extension ViewAgreement {
     mutating func endColdStartIfAllVotersPresent(at now: Instant, into effects: inout [Effect]) {
         guard coldStartUntil != nil, let view = record.view else { return }
         let areAllPresent = view.voters.allSatisfy { voter in
-            voter.name == myself.id.name || confirmations.contains(voter) || peers[voter.name]?.isAlive ?? false
+            voter.name == myself.id.name || confirmation.voters.contains(voter) || peers[voter.name]?.isAlive ?? false
         }
         if areAllPresent { endColdStart(at: now, into: &effects) }
     }
 
     mutating func endColdStart(at now: Instant, into effects: inout [Effect]) {
-        guard coldStartUntil != nil else { return }
-        coldStartUntil = nil
+        guard confirmation.endColdStart() else { return }
         effects.append(.coldStartEnded)
         scheduleProposalIfNeeded(at: now)
     }
 
     private mutating func scheduleProposalIfNeeded(at now: Instant) {
         if desired != nil, isVoter, attempt == nil, proposeAt == nil { proposeAt = now + rankDelay * rank }
-    }
-
-    private mutating func setConfirmed(into effects: inout [Effect]) {
-        guard !isConfirmed else { return }
-        isConfirmed = true
-        confirmAt = nil
-        effects.append(.confirmed)
     }
 }
 

@@ -33,8 +33,7 @@ extension ViewAgreement {
         guard isVoter, mayPropose else { return }
         if isNew, isForced { return restartBallot(at: now) }
         guard attempt == nil else { return }
-        let turn = now + rankDelay * rank
-        if proposeAt == nil { proposeAt = turn }
+        if proposeAt == nil { proposeAt = now + rankDelay * rank }
     }
 
     /// Whether other nodes forced a view without this majority, which must now decide a higher view.
@@ -71,6 +70,7 @@ extension ViewAgreement {
         guard highestRound < .max else { return }
         highestRound += 1
         let ballot = Ballot(round: highestRound, generation: myself.id.generation, name: myself.id.name)
+        invariant(record.promised.map { $0 < ballot } ?? true, "the new ballot \(ballot) does not exceed the promise")
         attempt = Attempt(
             ballot: ballot, isForced: desired?.isForced(after: view) ?? false, phase: .preparing(best: nil),
             deadline: now + phaseTimeout)
@@ -101,7 +101,6 @@ extension ViewAgreement {
         // The missing voters have returned, so a majority can decide a normal view instead.
         if attempt.isForced, !isOutbidding, isMajority(attempt.votes) { return abandonBallot(at: now) }
         // Paxos requires proposing any view that a lower ballot may have chosen.
-        if settings.mutation == .aloneIgnoresAccepted, !isMajority(attempt.votes) { best = nil }
         guard let view = best?.view ?? desired, attempt.isForced == view.isForced(after: current) || best != nil else {
             // The desired view was withdrawn. If this node's own vote, not yet durable, holds an accepted view, a later
             // ballot retries it.

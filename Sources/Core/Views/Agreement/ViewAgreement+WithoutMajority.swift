@@ -33,39 +33,14 @@ extension ViewAgreement {
 
     mutating func updatePeers(_ all: [Peer], at now: Instant, into effects: inout [Effect]) {
         let couldBefore = mayDecideAlone
-        peers = Dictionary(all.map { ($0.name, $0) }, uniquingKeysWith: { $1 })
-        for peer in all where isCurrentVoter(peer.voter) {
-            newestSeen[peer.voter] = max(newestSeen[peer.voter] ?? peer.id.generation, peer.id.generation)
-            guard peer.hasLocalExitProof else { continue }
-            newestProvenExited[peer.voter] = max(
-                newestProvenExited[peer.voter] ?? peer.id.generation, peer.id.generation)
-        }
+        peers.updatePeers(all, voters: record.view?.voters ?? [])
         endColdStartIfAllVotersPresent(at: now, into: &effects)
         if !couldBefore, mayDecideAlone { restartBallot(at: now) }
     }
 
     mutating func recordGeneration(of sender: ViewMessage.Sender) {
-        guard isCurrentVoter(sender.voter) else { return }
-        newestSeen[sender.voter] = max(newestSeen[sender.voter] ?? sender.id.generation, sender.id.generation)
-    }
-
-    private func isCurrentVoter(_ voter: StoreHolder) -> Bool { record.view?.voters.contains(voter) ?? false }
-
-    /// Returns whether the newest known process of the voter has provably exited.
-    func isProvenGone(_ voter: StoreHolder) -> Bool {
-        guard let generation = newestProvenExited[voter], let listed = record.view?.member(voter.name)?.id.generation
-        else {
-            return false
-        }
-        let isNewest = generation >= max(newestSeen[voter] ?? listed, listed)
-        return isNewest || settings.mutation == .staleProof
-    }
-
-    /// Returns whether the voter is alive with its listed disk according to gossip. A voter that gossip does not know
-    /// counts as alive.
-    private func isPresumedAlive(_ voter: StoreHolder) -> Bool {
-        guard let peer = peers[voter.name] else { return true }
-        return peer.isAlive && peer.voter == voter
+        guard record.view?.voters.contains(sender.voter) ?? false else { return }
+        peers.recordGeneration(sender.id.generation, of: sender.voter)
     }
 
     // MARK: Quorums
@@ -78,14 +53,13 @@ extension ViewAgreement {
 
     /// Whether this process is confirmed and the current view lists its generation.
     private var isEstablished: Bool { isConfirmed && record.view?.member(myself.id) != nil }
-    private var mayClaim: Bool { isEstablished || settings.mutation == .claimUnconfirmed }
 
     /// Whether this node is one of two voters and may decide a view without the other.
     public var mayDecideAlone: Bool {
-        guard let view = record.view, let other = otherVoter, !isPresumedAlive(other) else { return false }
-        if view.tieMarker != nil { return claimed == view.number &+ 1 && mayClaim }
+        guard let view = record.view, let other = otherVoter, !peers.isPresumedAlive(other) else { return false }
+        if view.tieMarker != nil { return claimed == view.number &+ 1 && isEstablished }
         guard isEstablished, settings.allowsLocalProof else { return false }
-        return isProvenGone(other) || settings.mutation == .aloneWithoutProof
+        return peers.hasProvablyExited(other, in: view)
     }
 
     /// Returns whether `votes` are enough for the kind of view, normal or forced, that `attempt` is to decide.
@@ -96,23 +70,20 @@ extension ViewAgreement {
         guard isEstablished, settings.allowsLocalProof, view.voters.count > 2, votes.contains(myself.voter) else {
             return false
         }
-        return view.voters.allSatisfy { voter in
-            votes.contains(voter) || isProvenGone(voter)
-                || settings.mutation == .forceWithoutProof && !isPresumedAlive(voter)
-        }
+        return view.voters.allSatisfy { votes.contains($0) || peers.hasProvablyExited($0, in: view) }
     }
 
     /// Whether this node may start a ballot. An accepted view can always be proposed again. A desired view must wait
     /// until this process is confirmed and its cold start has ended.
-    var mayPropose: Bool { record.accepted != nil || desired != nil && isConfirmed && coldStartUntil == nil }
+    var mayPropose: Bool { record.accepted != nil || desired != nil && confirmation.isRunning }
 
     // MARK: Registry claims
 
     /// Schedules claim requests while there is a view to decide and the other voter is unavailable, and cancels them
     /// otherwise.
     mutating func updateClaimTimer(at now: Instant) {
-        guard let view = record.view, view.tieMarker != nil, claimed != view.number &+ 1, mayPropose, mayClaim,
-            let other = otherVoter, !isPresumedAlive(other)
+        guard let view = record.view, view.tieMarker != nil, claimed != view.number &+ 1, mayPropose, isEstablished,
+            let other = otherVoter, !peers.isPresumedAlive(other)
         else {
             claimAt = nil
             return
@@ -121,13 +92,13 @@ extension ViewAgreement {
     }
 
     mutating func requestClaim(at now: Instant, into effects: inout [Effect]) {
-        guard let view = record.view, let mark = view.tieMarker else { return }
+        guard let view = record.view, let marker = view.tieMarker else { return }
         claimAt = now + settings.claimInterval
-        effects.append(.claim(number: view.number &+ 1, marker: mark))
+        effects.append(.claim(number: view.number &+ 1, marker: marker))
     }
 
-    mutating func handleClaimGranted(of number: UInt64, at now: Instant) {
-        guard let view = record.view, number == view.number &+ 1, view.tieMarker != nil, mayClaim else { return }
+    mutating func handleClaimGranted(for number: UInt64, at now: Instant) {
+        guard let view = record.view, number == view.number &+ 1, view.tieMarker != nil, isEstablished else { return }
         claimed = number
         if mayDecideAlone { restartBallot(at: now) }
     }

@@ -129,8 +129,6 @@ public struct ViewAgreement: Sendable {
         public var joinsFirstView: Bool
         /// Whether local exit proofs allow this node to continue without a majority.
         public var allowsLocalProof: Bool
-        /// A deliberate bug to enable, for checking that the tests detect it.
-        package var mutation: Mutation?
 
         public init(
             rankDelay: Duration = .milliseconds(50), decisionTimeout: Duration = .milliseconds(250),
@@ -154,30 +152,6 @@ public struct ViewAgreement: Sendable {
         }
     }
 
-    /// Deliberate bugs for mutation testing. The simulation must detect each of them.
-    package enum Mutation: String, CaseIterable, Sendable {
-        /// An unconfirmed process claims a view number and decides the view with that claim.
-        case claimUnconfirmed
-        /// One of two voters continues alone without an exit proof.
-        case aloneWithoutProof
-        /// The exit proof for an earlier process is applied to its successor.
-        case staleProof
-        /// A voter that decides alone ignores the view that it accepted earlier.
-        case aloneIgnoresAccepted
-        /// A surviving minority forces a view without exit proofs for the other voters.
-        case forceWithoutProof
-        /// A starting process does not wait for confirmation from a majority.
-        case coldStartWithoutMajority = "solitaryColdStart"
-    }
-
-    /// An action that is deferred until the voter record is on disk.
-    enum DeferredAction {
-        case send(ViewMessage, to: NodeName, address: Address)
-        /// Counts this node's vote in its own ballot.
-        case count(ViewMessage)
-        case install(View)
-    }
-
     public let myself: Member
     let settings: Settings
     /// The current voter record, which may not be on disk yet.
@@ -186,42 +160,30 @@ public struct ViewAgreement: Sendable {
     public internal(set) var installed: View?
     /// Whether this process has confirmed that its view is current, and so may run tasks. See "Restart" in the type's
     /// documentation.
-    public internal(set) var isConfirmed = false
+    public var isConfirmed: Bool { confirmation.isConfirmed }
     /// The time until which this node's proposals wait after a cold start. Nil if no cold start is in progress.
-    public internal(set) var coldStartUntil: Instant?
+    public var coldStartUntil: Instant? { confirmation.coldStartUntil }
 
     /// The number of a view that was forced without this process's majority, or 0 if there is none. The majority may
     /// decide views that jump while its own view number is lower.
     public var numberToOutbid: UInt64 = 0
 
     var random: SeededGenerator
-    var peers: [NodeName: Peer] = [:]  // Bound: one entry per member that gossip knows.
+    var peers = VoterLiveness()
+    var writes = VoterRecordWrites()
     var desired: View?
-
-    var lastTicket: UInt64 = 0
-    var durableTicket: UInt64 = 0
-    var isRecordDirty = false
-    /// The actions that wait for a record to be on disk, sorted by ticket.
-    var deferredActions: [(ticket: UInt64, what: DeferredAction)] = []
 
     var attempt: Attempt?
     var pace = VotingPace()
     var proposeAt: Instant?
+    /// The number of consecutive failed ballots, which determines the backoff.
     var failures = 0
     /// The highest ballot round seen in the current Paxos instance.
     var highestRound: UInt64 = 0
 
-    /// The voters of `record.view` that have reported to this process that they know no later view.
-    var confirmations: [StoreHolder] = []
-    /// Whether any confirming voter was running, which rules out a cold start.
-    var hasSeenRunningVoter = false
-    var confirmAt: Instant?
+    var confirmation = RestartConfirmation()
     var lastFetch: (number: UInt64, at: Instant)?
 
-    /// The newest generation seen of each voter. `newestProvenExited` holds the newest generation with a local exit
-    /// proof.
-    var newestSeen: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
-    var newestProvenExited: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
     /// The view number that the registry has granted to this process.
     var claimed: UInt64?
     /// The time of the next claim request. Nil if a claim would not help.
@@ -242,28 +204,27 @@ public struct ViewAgreement: Sendable {
         self.record.generation = myself.id.generation
         self.settings = settings
         random = SeededGenerator(seed: seed)
-        isRecordDirty = true
         self.installed = installed ?? record.view
         guard let view = record.view else { return }
-        confirmAt = .zero
-        if view.number > self.installed?.number ?? 0 { deferUntilDurable(.install(view)) }
+        confirmation.scheduleRequest(at: .zero)
+        if view.number > self.installed?.number ?? 0 { writes.deferUntilDurable(.install(view)) }
     }
 
     /// The latest time at which the caller must send `.tick`. Nil if nothing is scheduled.
     public var nextDeadline: Instant? {
-        [proposeAt, attempt?.deadline, confirmAt, claimAt, coldStartUntil].compactMap { $0 }.min()
+        [proposeAt, attempt?.deadline, confirmation.nextRequest, claimAt, coldStartUntil].compactMap { $0 }.min()
     }
 
     public mutating func handle(_ event: Event, at now: Instant, into effects: inout [Effect]) {
         switch event {
         case .found(let cluster, let settings): foundCluster(cluster, settings)
         case .received(let message): receive(message, at: now, into: &effects)
-        case .persisted(let ticket): durableTicket = max(durableTicket, min(ticket, lastTicket))
+        case .persisted(let ticket): writes.markDurable(upTo: ticket)
         case .viewNumberSeen(let number, let name, let address):
             fetchViewIfNewer(number, from: name, address, at: now, into: &effects)
         case .peers(let all): updatePeers(all, at: now, into: &effects)
         case .desired(let view): setDesiredView(view, at: now)
-        case .claimGranted(let number): handleClaimGranted(of: number, at: now)
+        case .claimGranted(let number): handleClaimGranted(for: number, at: now)
         case .force(let view): forceView(view, at: now, into: &effects)
         case .tick: break
         }
@@ -271,16 +232,30 @@ public struct ViewAgreement: Sendable {
         runDurableActions(at: now, into: &effects)
         performDueActions(at: now, into: &effects)
         runDurableActions(at: now, into: &effects)
-        if isRecordDirty {
-            isRecordDirty = false
-            lastTicket += 1
-            effects.append(.persist(record, ticket: lastTicket))
+        if let ticket = writes.beginWriteIfDirty() { effects.append(.persist(record, ticket: ticket)) }
+        if InvariantChecks.isEnabled { checkInvariants() }
+    }
+
+    /// Checks that the ballot, the confirmations and the claim all refer to the successor of `record.view`.
+    private func checkInvariants() {
+        let voters = record.view?.voters ?? []
+        func areDistinctVoters(_ votes: [StoreHolder]) -> Bool {
+            Set(votes).count == votes.count && votes.allSatisfy(voters.contains)
         }
+        invariant(areDistinctVoters(confirmation.voters), "\(confirmation.voters) confirm a view with voters \(voters)")
+        invariant(
+            claimed == nil || claimed == record.view.map { $0.number &+ 1 }, "the claim is not for the next view number"
+        )
+        guard let attempt else { return }
+        invariant(areDistinctVoters(attempt.votes), "\(attempt.votes) vote in a view with voters \(voters)")
+        invariant(
+            record.promised.map { $0 >= attempt.ballot } ?? false,
+            "this voter has not promised its own ballot \(attempt.ballot)")
     }
 
     /// Runs the actions whose deadlines have passed.
     private mutating func performDueActions(at now: Instant, into effects: inout [Effect]) {
-        if let confirmAt, now >= confirmAt { requestConfirmation(at: now, into: &effects) }
+        if let due = confirmation.nextRequest, now >= due { requestConfirmation(at: now, into: &effects) }
         if let coldStartUntil, now >= coldStartUntil { endColdStart(at: now, into: &effects) }
         if let claimAt, now >= claimAt { requestClaim(at: now, into: &effects) }
         if let attempt, now >= attempt.deadline { abandonBallot(at: now) }
@@ -298,13 +273,13 @@ public struct ViewAgreement: Sendable {
         case .wantView: replyToViewRequest(message, into: &effects)
         case .current(let requester, let isRunning):
             handleConfirmation(message, requester: requester, isRunning: isRunning, at: now, into: &effects)
-        case .prepare, .promise, .propose, .accepted, .reject: handlePaxosMessage(on: message, at: now, into: &effects)
+        case .prepare, .promise, .propose, .accepted, .reject: handlePaxosMessage(message, at: now, into: &effects)
         }
     }
 
     /// Handles a Paxos message. Only messages between voters that are about the successor of this node's view take part
     /// in the vote.
-    private mutating func handlePaxosMessage(on message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
+    private mutating func handlePaxosMessage(_ message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
         guard let view = record.view, message.number == view.number &+ 1 else {
             handleMessageForOtherView(message, at: now, into: &effects)
             return
@@ -378,22 +353,11 @@ extension ViewAgreement {
         peers[name]?.address ?? record.view?.member(name)?.profile.peer
     }
 
-    /// The maximum number of actions that can wait for a slow disk. Further replies are dropped, which Paxos tolerates
-    /// like any lost message.
-    static let maximumDeferredActions = 128
-
-    /// Defers an action until the record, in its current state, is on disk.
-    mutating func deferUntilDurable(_ what: DeferredAction) {
-        if case .send = what, deferredActions.count >= Self.maximumDeferredActions { return }
-        deferredActions.append((isRecordDirty ? lastTicket + 1 : lastTicket, what))
-    }
-
     private mutating func runDurableActions(at now: Instant, into effects: inout [Effect]) {
-        while let first = deferredActions.first, first.ticket <= durableTicket {
-            deferredActions.removeFirst()
-            switch first.what {
+        while let action = writes.takeDurableAction() {
+            switch action {
             case .send(let message, let name, let address): effects.append(.send(message, to: name, address: address))
-            case .count(let message): handlePaxosMessage(on: message, at: now, into: &effects)
+            case .count(let message): handlePaxosMessage(message, at: now, into: &effects)
             case .install(let view): install(view, at: now, into: &effects)
             }
         }

@@ -1,0 +1,55 @@
+import ApusPrimitives
+
+/// Tracks the writes of a `VoterRecord`, and holds back each action until the record that it reflects is on disk.
+///
+/// Each write has a ticket, and tickets increase. The completion of a write also completes all earlier writes.
+struct VoterRecordWrites: Sendable {
+    enum Action {
+        case send(ViewMessage, to: NodeName, address: Address)
+        /// Counts this node's vote in its own ballot.
+        case count(ViewMessage)
+        case install(View)
+    }
+
+    /// The maximum number of actions that can wait for a slow disk. Further replies are dropped, which Paxos tolerates
+    /// like any lost message.
+    static let maximumDeferredActions = 128
+
+    private var lastTicket: UInt64 = 0
+    private var durableTicket: UInt64 = 0
+    /// Whether the record has changed since the last write began. A new state machine always writes its record.
+    private var isDirty = true
+    /// The waiting actions, sorted by ticket.
+    private var deferred: [(ticket: UInt64, action: Action)] = []
+
+    mutating func markDirty() { isDirty = true }
+
+    /// Returns the ticket for a new write, or nil if the record has not changed.
+    mutating func beginWriteIfDirty() -> UInt64? {
+        guard isDirty else { return nil }
+        isDirty = false
+        lastTicket += 1
+        return lastTicket
+    }
+
+    mutating func markDurable(upTo ticket: UInt64) { durableTicket = max(durableTicket, min(ticket, lastTicket)) }
+
+    /// Defers an action until the record, in its current state, is on disk.
+    mutating func deferUntilDurable(_ action: Action) {
+        if case .send = action, deferred.count >= Self.maximumDeferredActions { return }
+        let ticket = isDirty ? lastTicket + 1 : lastTicket
+        invariant(deferred.last?.ticket ?? 0 <= ticket, "an action for write \(ticket) is queued behind a later write")
+        deferred.append((ticket, action))
+    }
+
+    /// Removes and returns the oldest action if its record is on disk.
+    mutating func takeDurableAction() -> Action? {
+        guard let first = deferred.first, first.ticket <= durableTicket else { return nil }
+        return deferred.removeFirst().action
+    }
+
+    /// Drops the waiting votes, and keeps the views that wait to be installed.
+    mutating func dropVotes() {
+        deferred.removeAll { if case .install = $0.action { false } else { true } }
+    }
+}
