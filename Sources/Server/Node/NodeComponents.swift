@@ -19,13 +19,17 @@ final class NodeComponents: Sendable {
     let activity: LiveStatsRecorder
     let history: HistoryRecorder
     let featureLevels: PeerFeatureLevels
+    let lender: CreditLender
+    let schedules: ScheduleRunner
+    let health: HealthMonitor
+    let steps: StepRunner
     let node: NodeCore
 
     init(
         membership: GossipActor, views: ViewDriver, queue: OwnedQueue, replicas: Replicas, ledgerWriter: LedgerWriter,
         fence: PermitManager, slots: SlotPool, registry: RegistryActor, results: ResultStore,
         workerRequests: WorkerRequests,
-        activity: LiveStatsRecorder, history: HistoryRecorder, featureLevels: PeerFeatureLevels, node: NodeCore
+        activity: LiveStatsRecorder, history: HistoryRecorder, node: NodeCore
     ) {
         self.membership = membership
         self.views = views
@@ -39,7 +43,11 @@ final class NodeComponents: Sendable {
         self.workerRequests = workerRequests
         self.activity = activity
         self.history = history
-        self.featureLevels = featureLevels
+        featureLevels = PeerFeatureLevels(node.context)
+        lender = CreditLender(node.context)
+        schedules = ScheduleRunner(node.context)
+        health = HealthMonitor(node.context)
+        steps = StepRunner(on: node.context.scheduler)
         self.node = node
     }
 }
@@ -55,6 +63,10 @@ extension NodeContext {
     var activity: LiveStatsRecorder { componentsOnLoop.activity }
     var history: HistoryRecorder { componentsOnLoop.history }
     var featureLevels: PeerFeatureLevels { componentsOnLoop.featureLevels }
+    var lender: CreditLender { componentsOnLoop.lender }
+    var schedules: ScheduleRunner { componentsOnLoop.schedules }
+    var health: HealthMonitor { componentsOnLoop.health }
+    var steps: StepRunner { componentsOnLoop.steps }
 
     private var componentsOnLoop: NodeComponents {
         #if DEBUG

@@ -53,7 +53,7 @@ package final class NodeCore: Sendable {
             results: ResultStore(context, files: stored.results),
             workerRequests: WorkerRequests(context, types: stored.workerTypes), activity: LiveStatsRecorder(context),
             history: HistoryRecorder(context, on: platform.history, recovered: stored.ledgers),
-            featureLevels: PeerFeatureLevels(context), node: self)
+            node: self)
     }
 
     package var service: any ClusterService { NodeService(context) }
@@ -265,7 +265,7 @@ extension NodeCore {
     /// Returns the problem that blocks a schedule's next firing. Nil if there is none, or if this node is not the
     /// schedule's home.
     package func problem(ofSchedule name: String) -> String? {
-        context.components.queue.onLoop { $0.scheduleStatuses(name).first?.problem }
+        context.schedules.statuses(named: name).first?.problem
     }
 
     /// The backup replicas on this node, sorted by ledger ID.
@@ -282,7 +282,7 @@ extension NodeCore {
     /// The current size of each collection that grows and shrinks with the workload, by name.
     package var collectionSizes: [String: Int] {
         let queue = context.components.queue.onLoop { queue in
-            Dictionary(queue.tableStats.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }).merging(
+            Dictionary(TableReport(of: queue).tables.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }).merging(
                 [
                     "tasks": queue.owner.ownedLedgers.reduce(0) {
                         $0 + (queue.owner.servedLedger($1)?.copy.state.tasks.count ?? 0)

@@ -82,14 +82,14 @@ import Testing
             lines.withLock { $0.contains { $0.hasPrefix(expectedText) && $0.hasSuffix(label) } }
         }
         func injectWarnings(_ injectedWarnings: [HealthWarning]) {
-            node.inspect { $0.context.components.queue.onLoop { $0.injectedWarnings = injectedWarnings } }
+            node.inspect { $0.context.components.queue.onLoop { $0.node.health.injectedWarnings = injectedWarnings } }
         }
         func metric() throws -> Metric.Value? {
             let all = try cluster.call(at: 0) { await $0.monitoring.metrics() }
             return all.first { $0.name == "apus_warnings" }?.series.first { $0.labels.first?.value == kind.rawValue }?
                 .value
         }
-        let checkedKinds = node.inspect { $0.context.components.queue.onLoop { $0.warningTextsByKind.map(\.0) } }
+        let checkedKinds = node.inspect { $0.context.components.queue.onLoop { $0.node.health.warningTextsByKind(on: $0).map(\.0) } }
         #expect(checkedKinds?.contains(kind) == true, "nothing looks for it")
 
         let injected = HealthWarning(kind: kind, text: "something is wrong: do this")

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Handles export and restore requests on the primary of a ledger.
+/// Handles export and restore requests, and the outcomes of scheduled backups, on the primary of a ledger.
 extension OwnedQueue {
     /// Returns whether this node holds a permit and has the view with this number. A node that may have been replaced
     /// could lack newer tasks.
@@ -37,5 +37,18 @@ extension OwnedQueue {
         guard case .done = decision else { return reply(decision) }
         whenCommitted(number) { reply($0 ? decision : .retryLater) }
         scheduleTurn()
+    }
+
+    /// Records the outcome of a scheduled backup in its schedule's ledger, and logs a failure.
+    func handleBackupFinished(_ task: TaskRecord) {
+        guard let name = task.spec.firing?.schedule, let schedule = view?.settings.schedule(name),
+            let home = view?.home(ofSchedule: name),
+            owner.recordBackupOutcome(task, of: name, created: schedule.createdAt, in: home.id, at: node.now)
+        else { return }
+        scheduleTurn()
+        guard task.status != .completed else { return }
+        node.logger.error(
+            "a scheduled backup failed",
+            metadata: ["schedule": "\(name)", "task": "\(task.id)", "reason": "\(BackupHealth.failureReason(of: task))"])
     }
 }

@@ -13,14 +13,14 @@ extension Call {
     /// Performs an administrative request that a client sent to another node.
     static var adminRequest: Call<NodeAdminRequest, Bool> {
         .init(.order, from: .members, .nodeAdminRequest, .bool, by: \.queue) { queue, request, _ in
-            queue.handleNodeCommand(request)
+            queue.node.components.node.handleNodeCommand(request)
         }
     }
 
     /// Returns the status of the named schedule, or of all schedules whose home is the receiving node.
     static var schedules: Call<String?, [ScheduleStatus]> {
         .init(.schedules, from: .members, .scheduleName, .scheduleStatuses, by: \.queue) { queue, name, _ in
-            queue.scheduleStatuses(name)
+            queue.node.schedules.statuses(named: name)
         }
     }
 

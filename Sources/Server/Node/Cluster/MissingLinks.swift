@@ -31,27 +31,27 @@ final class MissingLinks: Sendable {
     func gap(to name: NodeName) -> Gap? { gaps.withLock { $0[name] } }
 }
 
-extension OwnedQueue {
+extension NodeContext {
     /// Members that gossip reports as alive, but that have had no link for longer than connecting should take.
-    var missingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
-        node.components.membership.onLoop { $0.members }.compactMap { record in
-            guard record.state == .alive, node.links.peers[record.id.name] == record.id,
-                !node.links.isLinked(record.id),
-                let gap = node.links.missing.gap(to: record.id.name),
-                node.now - max(gap.since, record.since) > Limits.missingLinkWarningDelay
+    var longMissingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
+        components.membership.onLoop { $0.members }.compactMap { record in
+            guard record.state == .alive, links.peers[record.id.name] == record.id,
+                !links.isLinked(record.id),
+                let gap = links.missing.gap(to: record.id.name),
+                now - max(gap.since, record.since) > Limits.missingLinkWarningDelay
             else { return nil }
             return (record.profile, record.id.name, gap)
         }
     }
 
     var linkWarnings: [String] {
-        missingLinks.map { profile, name, gap in
-            let since = Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - gap.since).milliseconds)
-            return MissingLinks.warningPrefix(from: node.name, to: name)
+        longMissingLinks.map { profile, name, gap in
+            let since = Timestamp(milliseconds: timestamp.milliseconds - (now - gap.since).milliseconds)
+            return MissingLinks.warningPrefix(from: self.name, to: name)
                 + "\(since.rfc3339) (\(gap.reason.explanation)), although gossip "
                 + "reports it alive, so traffic between them is relayed or delayed; "
                 + (gap.reason.remedy
-                    ?? "allow TCP connections from \(node.name) to \(profile.peer) and from \(name) to \(node.name)")
+                    ?? "allow TCP connections from \(self.name) to \(profile.peer) and from \(name) to \(self.name)")
         }
     }
 }

@@ -41,14 +41,3 @@ extension NodeContext {
     }
 }
 
-extension OwnedQueue {
-    /// A warning if built-in tasks are waiting in queues that no node serves.
-    var unservedQueuesWarning: String? {
-        guard let served = node.queuesServedByNodes else { return nil }
-        let unserved = owner.queuesWithReadyTasks(of: ownTypes).subtracting(served).sorted()
-        guard let first = unserved.first else { return nil }
-        return
-            "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.count(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "
-            + "add the queue to a node's --queues, or start a node without --queues"
-    }
-}

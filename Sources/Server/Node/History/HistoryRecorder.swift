@@ -269,36 +269,6 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 }
 
-extension OwnedQueue {
-    /// Returns the row with the current backlog and paused state of each queue.
-    fileprivate func addingQueueDepths(to counted: HistoryRow) -> HistoryRow {
-        var row = counted
-        row.markSampled()
-        for ledger in owner.ownedLedgers {
-            for (queue, counts) in (owner.copy(of: ledger)?.state.statusCountsByQueue ?? [:]).prefix(
-                Limits.meteredQueues)
-            {
-                let waiting = [TaskStatus.scheduled, .blocked, .pending].reduce(0) { $0 + counts[Int($1.rawValue)] }
-                guard waiting > 0 else { continue }
-                row.updateStats(HistoryRow.Subject(taskType: "", queue: queue)) { stats in
-                    stats.waitingMinutes += UInt64(waiting)
-                    stats.longestWait = max(stats.longestWait, owner.oldestAge(of: queue, at: node.now) ?? .zero)
-                }
-            }
-        }
-        for queue in view?.settings.queues ?? [] where queue.isPaused {
-            row.updateStats(HistoryRow.Subject(taskType: "", queue: queue.name)) { $0.isPaused = true }
-        }
-        return row
-    }
-
-    /// Starts or ends a purge. Dead letters that are removed during a purge are hidden in the archive.
-    func setPurging(_ isPurging: Bool) {
-        guard node.history.isPurging != isPurging else { return }
-        writeToJournal()
-        node.history.isPurging = isPurging
-    }
-}
 
 extension Limits {
     /// Archive entries are written once they reach this size or have waited for `archiveFlushDelay`.

@@ -4,20 +4,53 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// The recent failovers in which this node became the owner of a ledger, and their progress.
-struct FailoverHistory {
-    private(set) var all: [Failover] = []
+/// The recent failovers in which this node became the owner of a ledger, their progress, and the ledgers that
+/// the cluster recently gave up.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class FailoverHistory: @unchecked Sendable {
+    private let node: NodeContext
+    private var all: [Failover] = []
     /// Whether any failover has recovered tasks of which none has started yet.
     private(set) var awaitsFirstStart = false
+    /// Recently lost ledgers, with the time until which a replica of each may still appear.
+    private var recentLosses: [LedgerID: Instant] = [:]  // Bound: `Limits.lostLedgers`.
 
-    mutating func add(_ failover: Failover) {
+    init(_ node: NodeContext) { self.node = node }
+
+    /// Records that this node took over a ledger from `previousOwner`.
+    func record(_ record: TaskOwner.FailoverRecord, from previousOwner: NodeName, in view: View) {
+        func wallClock(_ instant: Instant) -> Timestamp {
+            Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - instant).milliseconds)
+        }
+        node.history.markFailover(from: previousOwner, in: view.number)
+        node.meters.onLoop.failovers += 1
+        node.meters.onLoop.recovered += UInt64(record.recovered)
+        let member = node.components.membership.onLoop { $0.members.last { $0.id.name == previousOwner } }
+        // A node that shuts down gracefully hands its ledgers over. That is not a failover, so it is not reported as
+        // one.
+        guard view.member(previousOwner)?.isDraining != true, member?.state != .left else { return }
+        add(
+            Failover(
+                ledger: record.ledger, term: record.term, from: previousOwner, to: node.name, at: node.timestamp,
+                recovered: UInt64(record.recovered),
+                progress: Failover.Progress(
+                    // The kernel closes the connections of a killed process, so the process was alive until its
+                    // connection was lost.
+                    lastContact: [member?.reportedAt, node.links.lossTime(to: previousOwner)].compactMap(\.self).max()
+                        .map(wallClock),
+                    detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClock($0.since) },
+                    interrupted: UInt64(record.interruptedAttempts))))
+    }
+
+    private func add(_ failover: Failover) {
         all.append(failover)
         all.removeFirst(max(0, all.count - Limits.rememberedFailovers))
         awaitsFirstStart = true
     }
 
     /// Records the time of the first task start after a failover for each of these ledgers.
-    mutating func recordTaskStarts(in ledgers: some Sequence<LedgerID>, at now: Timestamp) {
+    func recordTaskStarts(in ledgers: some Sequence<LedgerID>, at now: Timestamp) {
         guard awaitsFirstStart else { return }
         let ledgers = Set(ledgers)
         for index in all.indices where all[index].progress?.firstStart == nil && ledgers.contains(all[index].ledger) {
@@ -37,34 +70,26 @@ struct FailoverHistory {
             return failover
         }
     }
+
+    // MARK: Lost ledgers
+
+    /// Records the ledgers that `view` newly gives up. The metric omits losses from before this process started.
+    func recordLostLedgers(in view: View, after previous: View?) {
+        if let previous { node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previous.losses.contains($0) }) }
+        recentLosses = recentLosses.filter { ledger, _ in view.losses.contains { $0.ledger == ledger } }
+        for loss in view.losses where previous?.losses.contains(loss) != true {
+            recentLosses[loss.ledger] = node.now + Limits.lostLedgerGrace
+        }
+    }
+
+    /// Returns whether the task belongs to a ledger that was given up so recently that "not found" may be wrong.
+    func mayBeRecovered(_ task: TaskID) -> Bool {
+        recentLosses.contains { TaskID.tag(of: $0.key) == task.ledgerTag && node.now < $0.value }
+    }
 }
 
-extension OwnedQueue {
-    var failoverReports: [Failover] {
-        failovers.reports { ledger, term in owner.term(of: ledger) == term ? owner.unfinishedCount(of: ledger) : nil }
-    }
 
-    func recordFailover(_ record: TaskOwner.FailoverRecord, from previousOwner: NodeName) {
-        func wallClock(_ instant: Instant) -> Timestamp {
-            Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - instant).milliseconds)
-        }
-        node.history.markFailover(from: previousOwner, in: view?.number ?? 0)
-        node.meters.onLoop.failovers += 1
-        node.meters.onLoop.recovered += UInt64(record.recovered)
-        let member = node.components.membership.onLoop { $0.members.last { $0.id.name == previousOwner } }
-        // A node that shuts down gracefully hands its ledgers over. That is not a failover, so it is not reported as
-        // one.
-        guard view?.member(previousOwner)?.isDraining != true, member?.state != .left else { return }
-        failovers.add(
-            Failover(
-                ledger: record.ledger, term: record.term, from: previousOwner, to: node.name, at: node.timestamp,
-                recovered: UInt64(record.recovered),
-                progress: Failover.Progress(
-                    // The kernel closes the connections of a killed process, so the process was alive until its
-                    // connection was lost.
-                    lastContact: [member?.reportedAt, node.links.lossTime(to: previousOwner)].compactMap(\.self).max()
-                        .map(wallClock),
-                    detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClock($0.since) },
-                    interrupted: UInt64(record.interruptedAttempts))))
-    }
+extension Limits {
+    /// How long a node with a replica of a lost ledger has to start offering its tasks.
+    static let lostLedgerGrace = Duration.seconds(15)
 }

@@ -82,12 +82,3 @@ final class LiveStatsRecorder: @unchecked Sendable {
     }
 }
 
-extension OwnedQueue {
-    /// Returns the node's load with the age of the oldest waiting task. The load in gossip considers only tasks that
-    /// may start, because peers use it to find work.
-    fileprivate func loadForMonitoring() -> LoadDigest {
-        var load = load()
-        load.oldestAge = UInt32(clamping: owner.longestWait(at: node.now).milliseconds / 100)
-        return load
-    }
-}

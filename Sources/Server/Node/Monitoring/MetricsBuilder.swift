@@ -142,7 +142,7 @@ struct MetricsBuilder: Sendable {
                 "Maximum bytes for idempotency keys in one ledger (task partition).", stats.keys.limit),
             .gauge(
                 "apus_results_short", "Under-replicated large results of tasks owned by this node.",
-                stats.underReplicatedResults),
+                stats.storage.underReplicatedResults),
             .gauge(
                 "apus_schedules_missed", "Schedules owned by this node that missed their most recent run.",
                 stats.lateSchedules),
@@ -156,7 +156,7 @@ struct MetricsBuilder: Sendable {
     }
 
     private func clusterMetrics(_ stats: NodeStats) -> [Metric] {
-        let view = stats.view
+        let view = stats.cluster.view
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let mine = view?.ledgers.filter { $0.primary == me } ?? []
         let fullyReplicated = mine.count { $0.replicas.count >= Int(view?.settings.copies ?? 1) }
@@ -168,14 +168,14 @@ struct MetricsBuilder: Sendable {
             .gauge(
                 "apus_view_number", "Version of the cluster configuration (membership and settings) on this node.",
                 Double(view?.number ?? 0)),
-            .gauge("apus_may_start", "Whether this node is allowed to start tasks.", stats.mayStart),
+            .gauge("apus_may_start", "Whether this node is allowed to start tasks.", stats.cluster.mayStart),
             .gauge(
                 "apus_quorum_reachable", "Whether this node can reach a majority of the voters.",
-                stats.reachesMajority),
+                stats.cluster.reachesMajority),
             .gauge(
                 "apus_unauthenticated",
                 "Whether other machines can connect without a cluster key or without an API token.",
-                stats.isUnauthenticated),
+                stats.cluster.isUnauthenticated),
             .labeled(
                 "apus_ledgers", .gauge,
                 "Ledgers (task partitions) owned by this node: `whole` if fully replicated, otherwise `short`.",
@@ -190,11 +190,11 @@ struct MetricsBuilder: Sendable {
             .histogram(
                 "apus_replication_seconds", "Time from sending entries to a replica until it acknowledges them.",
                 stats.counted.replication),
-            .gauge("apus_links", "Peers that this node is connected to.", stats.links),
+            .gauge("apus_links", "Peers that this node is connected to.", stats.cluster.links),
             .gauge(
                 "apus_links_missing",
                 "Live members that this node has been unable to connect to for at least 10 seconds.",
-                stats.missingLinks
+                stats.cluster.missingLinks
             ),
             .counter(
                 "apus_gossip_suspicions_total", "Times that gossip suspected a member of being down.",
@@ -204,11 +204,11 @@ struct MetricsBuilder: Sendable {
 
     private func memberCountsByState(_ stats: NodeStats) -> [(String, Double)] {
         var counts: [ClusterReport.MemberState: Int] = [:]
-        for record in stats.members {
-            counts[node.memberState(of: record, in: stats.view), default: 0] += 1
+        for record in stats.cluster.members {
+            counts[node.memberState(of: record, in: stats.cluster.view), default: 0] += 1
         }
-        let known = Set(stats.members.map(\.id.name))
-        counts[.absent] = stats.view?.members.count { !known.contains($0.id.name) } ?? 0
+        let known = Set(stats.cluster.members.map(\.id.name))
+        counts[.absent] = stats.cluster.view?.members.count { !known.contains($0.id.name) } ?? 0
         return [.alive, .suspect, .dead, .left, .joining, .absent].map { ($0.rawValue, Double(counts[$0] ?? 0)) }
     }
 
@@ -224,8 +224,8 @@ struct MetricsBuilder: Sendable {
                 stats.workers.stuck),
             .gauge(
                 "apus_worker_slots_busy", "Tasks owned by this node that are leased to workers.", stats.workers.busy),
-            .histogram("apus_journal_sync_seconds", "Time to sync the journal to disk.", stats.syncTimes),
-            .gauge("apus_journal_bytes", "Size of the journal on disk.", stats.journal.bytesOnDisk),
+            .histogram("apus_journal_sync_seconds", "Time to sync the journal to disk.", stats.storage.syncTimes),
+            .gauge("apus_journal_bytes", "Size of the journal on disk.", stats.storage.journal.bytesOnDisk),
             .labeled(
                 "apus_work_bytes", .gauge, "Size of the files that tasks have left in the work directory.",
                 by: "folder",
@@ -234,21 +234,21 @@ struct MetricsBuilder: Sendable {
                 "apus_certificate_end_timestamp_seconds",
                 "Unix time when the HTTPS certificate expires. Absent without a certificate.",
                 (node.configuration.certificate?()).map { Double($0.expiresAt.milliseconds / 1000) }),
-            .gauge("apus_disk_full", "Whether the disk that holds the journal is full.", stats.journal.isFull),
-            .gauge("apus_result_bytes", "Disk space used by large results on this node.", stats.resultCapacity.bytes),
+            .gauge("apus_disk_full", "Whether the disk that holds the journal is full.", stats.storage.journal.isFull),
+            .gauge("apus_result_bytes", "Disk space used by large results on this node.", stats.storage.resultCapacity.bytes),
             .gauge(
                 "apus_result_limit_bytes", "Current disk space limit for large results on this node.",
-                stats.resultCapacity.limit),
+                stats.storage.resultCapacity.limit),
             .gauge(
                 "apus_redis_connected", "Whether this node is connected to Redis. Absent if Redis is not configured.",
-                stats.isRegistryConnected.map { $0 ? 1 : 0 }),
+                stats.registry.isConnected.map { $0 ? 1 : 0 }),
             .gauge(
                 "apus_redis_unwritten_results", "Finished tasks waiting to be written to Redis.",
-                stats.unwrittenResults),
+                stats.registry.unwrittenResults),
             .gauge(
                 "apus_redis_need_bytes",
                 "Estimated Redis memory for this node's results if tasks keep finishing at the last minute's rate.",
-                stats.registryMemoryEstimate),
+                stats.registry.memoryEstimate),
             .labeled(
                 "apus_ignored_errors_total", .counter, "Non-fatal errors on this node, by component.", by: "place",
                 node.ignored.counts),

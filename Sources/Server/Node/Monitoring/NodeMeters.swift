@@ -70,26 +70,6 @@ final class NodeMeters: Sendable {
 
 // MARK: - Counting
 
-extension OwnedQueue {
-    /// Takes the owner's new journal records, and counts them for the metrics and the history.
-    func takeUnwrittenRecords() -> [JournalRecord] {
-        let records = owner.takeUnwritten()
-        for record in records {
-            node.meters.onLoop.tasks.countEntries(CollectionOfOne(record), at: node.now) { owner.task($0) }
-            node.history.observe(record, events: exchange(&node.meters.onLoop.tasks.historyEvents, with: [])) {
-                owner.task($0)
-            }
-        }
-        node.meters.onLoop.errors.recordFailures(in: records) { owner.task($0) }
-        return records
-    }
-
-    /// Counts the ledgers that `view` newly gives up. Losses from before this process started are not counted.
-    func countLostLedgers(_ view: View, after previous: View?) {
-        guard let previous else { return }
-        node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previous.losses.contains($0) })
-    }
-}
 
 extension Limits {
     /// Histogram bucket bounds for disk latencies, in seconds.

@@ -14,6 +14,34 @@ struct NodeStats: Sendable {
         var isPaused = false
     }
 
+    /// The cluster as this node sees it.
+    struct Cluster: Sendable {
+        var members: [MemberRecord]
+        var view: View?
+        var mayStart: Bool
+        var reachesMajority: Bool
+        var isUnauthenticated: Bool
+        var links: Int
+        var missingLinks: Int
+    }
+
+    /// The journal and the large results in this node's data directory.
+    struct Storage: Sendable {
+        var journal: JournalStatus
+        var syncTimes: Histogram
+        /// The number of under-replicated large results of owned tasks.
+        var underReplicatedResults: Int
+        var resultCapacity: ResultCapacity
+    }
+
+    struct Registry: Sendable {
+        /// Nil if no registry is configured.
+        var isConnected: Bool?
+        var unwrittenResults: Int
+        /// The estimated size in bytes of the outcomes that this node has stored in the registry.
+        var memoryEstimate: Double
+    }
+
     var counted: NodeMeters.LoopMeters
     /// The queue states, in the same order as the queues of `counted.tasks`.
     var queues: [Queue]
@@ -24,24 +52,11 @@ struct NodeStats: Sendable {
     var keys: LedgerInspector.KeySummary
     var stolen: UInt64
     var busySlots: Int
-    var members: [MemberRecord]
-    var view: View?
-    var mayStart: Bool
-    var reachesMajority: Bool
-    var isUnauthenticated: Bool
-    var journal: JournalStatus
-    var syncTimes: Histogram
-    /// Nil if no registry is configured.
-    var isRegistryConnected: Bool?
-    var unwrittenResults: Int
-    var registryMemoryEstimate: Double
-    var links: Int
-    var missingLinks: Int
-    /// The number of under-replicated large results of owned tasks.
-    var underReplicatedResults: Int
+    var cluster: Cluster
+    var storage: Storage
+    var registry: Registry
     /// The number of schedules on this node that missed their last firing.
     var lateSchedules: Int
-    var resultCapacity: ResultCapacity
     var healthWarnings: [HealthWarning]
     var workers: WorkerStats
     var waiting: [WaitingTasks]
@@ -53,22 +68,24 @@ extension OwnedQueue {
         let components = node.components
         let (queues, together) = measureQueues()
         return NodeStats(
-            counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together, tables: tableStats,
+            counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together, tables: TableReport(of: self).tables,
             counters: owner.counters, keys: owner.inspector.keySummary,
             stolen: components.slots.onLoop { $0.stolenCount },
             busySlots: components.slots.onLoop { $0.running.count },
-            members: components.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
-            reachesMajority: node.fence.isValid,
-            isUnauthenticated: node.acceptsUnauthenticatedPeers || node.unauthenticatedAPIAddress != nil,
-            journal: node.ledgerWriter.status,
-            syncTimes: node.ledgerWriter.journal.syncTimes,
-            isRegistryConnected: components.registry.onLoop { $0.isConnected },
-            unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
-            registryMemoryEstimate: node.outcomes.memoryEstimate.bytes(at: node.now),
-            links: node.links.peers.values.count { node.links.isLinked($0) }, missingLinks: missingLinks.count,
-            underReplicatedResults: node.results.underReplicatedCount, lateSchedules: timetable.late.count,
-            resultCapacity: node.results.capacity, healthWarnings: healthWarnings,
-            workers: workerStats, waiting: owner.waitingTaskCounts(), backups: backupHealth)
+            cluster: NodeStats.Cluster(
+                members: components.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
+                reachesMajority: node.fence.isValid,
+                isUnauthenticated: node.acceptsUnauthenticatedPeers || node.unauthenticatedAPIAddress != nil,
+                links: node.links.peers.values.count { node.links.isLinked($0) }, missingLinks: node.longMissingLinks.count),
+            storage: NodeStats.Storage(
+                journal: node.ledgerWriter.status, syncTimes: node.ledgerWriter.journal.syncTimes,
+                underReplicatedResults: node.results.underReplicatedCount, resultCapacity: node.results.capacity),
+            registry: NodeStats.Registry(
+                isConnected: components.registry.onLoop { $0.isConnected },
+                unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
+                memoryEstimate: node.outcomes.memoryEstimate.bytes(at: node.now)),
+            lateSchedules: node.schedules.lateCount, healthWarnings: node.health.warnings(on: self),
+            workers: workerStats, waiting: owner.waitingTaskCounts(), backups: BackupHealth.all(on: self))
     }
 
     /// Returns the state of each metered queue, and the number of queues that share the entry `other`.

@@ -49,15 +49,3 @@ struct TypeMeter: Sendable {
     }
 }
 
-extension OwnedQueue {
-    func typeStats() -> [TypeStats] {
-        var running: [String: UInt64] = [:]
-        for ledger in owner.ownedLedgers {
-            for id in owner.copy(of: ledger)?.state.leased ?? [] {
-                guard let record = owner.task(id), record.lease?.isStarted == true else { continue }
-                running[record.spec.type, default: 0] += 1
-            }
-        }
-        return node.meters.onLoop.tasks.types.stats(running: running, at: node.now)
-    }
-}

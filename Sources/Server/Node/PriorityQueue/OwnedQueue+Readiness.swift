@@ -32,7 +32,7 @@ extension OwnedQueue {
     /// An explanation of how this node will get a ledger.
     private var ledgerAssignmentHint: String {
         let me = StoreHolder(name: node.name, store: node.profile.store)
-        if let id = successors.first(where: { $0.value == me })?.key, let ledger = view?.ledger(id) {
+        if let id = placement.successors.first(where: { $0.value == me })?.key, let ledger = view?.ledger(id) {
             return
                 "it will take over the ledger of former member \(ledger.founder.name) once \(ledger.primary.name) has replicated it"
         }
@@ -108,4 +108,24 @@ extension OwnedQueue {
         }
         return voters
     }
+
+    /// See `HealthService.replicaShortage`.
+    var replicaShortage: String? {
+        guard placement.hasMinimumReplicas(owner.home, on: self) else {
+            return
+                "\(node.name) can store tasks on only \(owner.holders().count) of the \(node.configuration.minCopies) nodes that "
+                + "--min-replicas requires; start more nodes"
+        }
+        return placement.awaitsFirstReplicas(on: self) ? "\(node.name) has just started and is waiting for its replicas" : nil
+    }
+
+    var notAcceptingReason: String { notReadyReason ?? replicaShortage ?? "cluster membership is changing; try again" }
+
+    /// Whether this node is draining and another live node can take its submissions.
+    var isHandingOver: Bool {
+        isDraining && view.map { !placement.candidates(in: $0).alive.allSatisfy { $0.name == node.name } } == true
+    }
+
+    /// See `FailoverHistory.mayBeRecovered`. Lets async code make that check on the event loop.
+    func mayBeRecovered(_ task: TaskID) -> Bool { failovers.mayBeRecovered(task) }
 }

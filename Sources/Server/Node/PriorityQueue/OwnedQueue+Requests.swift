@@ -3,12 +3,9 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 import ApusWire
-import DequeModule
 
-/// Handles submissions, lookups, cancellations and status requests from clients and peers.
+/// Handles submissions, lookups and cancellations from clients and peers.
 extension OwnedQueue {
-    /// The priority of the best ready task, or 0 if no task is ready.
-    var headPriority: UInt8 { owner.headPriority?.rawValue ?? 0 }
 
     // MARK: Submission
 
@@ -23,7 +20,7 @@ extension OwnedQueue {
     func accept(
         _ specs: [TaskSpec], ids: [TaskID]?, _ done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
-        guard !isDraining, !owner.isPaused, hasMinimumReplicas(owner.home) else { return done(.failure(.notAnOwner)) }
+        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else { return done(.failure(.notAnOwner)) }
         // The remaining disk space is reserved for the outcomes of running tasks.
         guard !node.ledgerWriter.isFull else { return done(.failure(.diskFull)) }
         guard !node.ledgerWriter.isCongested else {
@@ -33,14 +30,13 @@ extension OwnedQueue {
         do throws(OwnerRejection) {
             guard specs.count <= Limits.acceptedPerTurn || specs[0].isWorkflow else {
                 let made = try owner.reserveCapacity(specs, microseconds: node.scheduler.microsecondsSince1970)
-                batches.append(
-                    SubmissionBatch(home: owner.home, specs: specs[...], ids: (ids ?? made)[...], done: done))
+                batches.add(specs, ids: ids ?? made, to: owner.home, done)
                 return scheduleTurn()
             }
             let request = commits.nextRequestNumber()
             let ids = try owner.submit(
                 specs, ids: ids, request: request, at: node.now, microseconds: node.scheduler.microsecondsSince1970)
-            whenReplicated(request, in: owner.home) { isCommitted in
+            placement.whenReplicated(request, in: owner.home, on: self) { isCommitted in
                 done(isCommitted ? .success(self.makeReceipts(for: ids)) : .failure(.unconfirmed(ids)))
             }
             scheduleTurn()
@@ -57,45 +53,9 @@ extension OwnedQueue {
         )
     }
 
-    /// Accepts the next part of a large batch. The parts are appended to one ledger in order, so committing the last
-    /// part commits them all.
-    func acceptNextBatchPart() {
-        guard var batch = batches.popFirst() else { return }
-        guard owner.home == batch.home, !owner.isPaused else {
-            // The parts that were already accepted may survive in a ledger that another node now owns.
-            owner.releaseReservation(batch.specs)
-            return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
-        }
-        let part = Array(batch.specs.prefix(Limits.acceptedPerTurn))
-        let ids = Array(batch.ids.prefix(part.count))
-        batch.specs.removeFirst(part.count)
-        batch.ids.removeFirst(part.count)
-        batch.accepted += ids
-        let request = commits.nextRequestNumber()
-        do throws(OwnerRejection) {
-            _ = try owner.submit(
-                part, ids: ids, request: request, at: node.now, microseconds: node.scheduler.microsecondsSince1970,
-                hasReservation: true)
-        } catch {
-            owner.releaseReservation(batch.specs)
-            return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
-        }
-        guard batch.specs.isEmpty else { return batches.prepend(batch) }
-        whenReplicated(request, in: batch.home) { [batch] isCommitted in
-            guard isCommitted else { return batch.done(.failure(.unconfirmed(batch.accepted))) }
-            self.sendReceipts(batch, Receipts())
-        }
-    }
 
-    /// Builds the receipts of a committed batch, one part per step, and then completes the batch.
-    private func sendReceipts(_ batch: SubmissionBatch, _ receipts: Receipts) {
-        receipts.tasks += makeReceipts(
-            for: batch.accepted.dropFirst(receipts.tasks.count).prefix(Limits.acceptedPerTurn))
-        guard receipts.tasks.count < batch.accepted.count else { return batch.done(.success(receipts.tasks)) }
-        node.scheduler.execute { [self] in onLoop { $0.sendReceipts(batch, receipts) } }
-    }
 
-    private func makeReceipts(for ids: some Collection<TaskID>) -> [AcceptedTask] {
+    func makeReceipts(for ids: some Collection<TaskID>) -> [AcceptedTask] {
         let holders = owner.holders()
         let wanted = Int(view?.settings.copies ?? 1)
         let durability: AcceptedTask.Durability =
@@ -157,7 +117,7 @@ extension OwnedQueue {
         }
         // A paused or partitioned node may have been replaced, and the new owner may already have served a later state.
         guard isAuthoritative else { return reply(.unsettled) }
-        if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: wallClock) { return reply(.evicted) }
+        if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: maintenance.wallClock) { return reply(.evicted) }
         let isEnding = !owner.isVisible(record)
         guard isEnding || !record.status.isFinal && limit > .zero else {
             return reply(.found(owner.withProgress(record)))
@@ -198,111 +158,15 @@ extension OwnedQueue {
         }
     }
 
-    // MARK: Load and status
 
-    func publishLoad() {
-        let load = load()
-        guard load != publishedLoad else { return }
-        publishedLoad = load
-        node.components.membership.onLoop { $0.handle(.loadChanged(load)) }
-    }
 
-    func load() -> LoadDigest {
-        LoadDigest(
-            ready: UInt32(clamping: owner.readyCount), unfinished: UInt32(clamping: owner.unfinishedCount),
-            headPriority: owner.bestPriority?.rawValue ?? 0, isDraining: isDraining,
-            freeSlots: UInt16(clamping: node.components.slots.onLoop { $0.freeSlots }),
-            oldestAge: UInt32(clamping: owner.headAge(at: node.now).milliseconds / 100))
-    }
 
-    func status() -> NodeStatus {
-        let slots = node.components.slots
-        let running = slots.onLoop { $0.running }
-        let turns = node.platform.turns()
-        var status = NodeStatus(
-            node: node.identity, viewNumber: view?.number ?? 0, viewDigest: view?.digest ?? 0, load: load(),
-            slotCount: UInt32(node.configuration.slots),
-            busy: running.map { run in
-                NodeStatus.Slot(
-                    index: UInt32(run.slot), task: run.assignment.id, taskType: run.assignment.spec.type,
-                    queue: run.assignment.spec.queue, ledger: run.assignment.ledger, since: run.startedAt)
-            }, taskTypes: slots.taskTypes, completed: owner.counters.completed, failed: owner.counters.failed,
-            duplicatesDiscarded: owner.counters.duplicatesDiscarded, stolen: slots.onLoop { $0.stolenCount },
-            unwrittenResults: node.registry.storesResults ? UInt64(owner.unwrittenCount) : 0,
-            isRegistryConnected: node.components.registry.onLoop { $0.isConnected },
-            ledgers: servedLedgers,
-            queues: owner.inspector.statusCountsByQueue().prefix(Limits.reportedQueues).map { depth in
-                NodeStatus.Queue(
-                    name: depth.queue, counts: depth.counts.map { UInt64(max(0, $0)) },
-                    oldestAge: owner.oldestAge(of: depth.queue, at: node.now),
-                    statistics: owner.statistics(of: depth.queue, at: node.now))
-            }, failovers: failoverReports, disk: diskStatus, readiness: readiness, deadLetters: deadLetterStats,
-            retention: NodeStatus.Retention(
-                outcomes: UInt64(owner.inspector.outcomeSummary.count),
-                outcomeBytes: UInt64(owner.inspector.outcomeSummary.cost),
-                evicted: owner.inspector.outcomeSummary.evictedEarly, queuedBytes: UInt64(owner.usedCapacityBytes)),
-            turns: turns.wallTime.p999.map {
-                NodeStatus.Turns(
-                    p999: $0, longest: turns.wallTime.longest, p999Work: turns.cpuTime.p999 ?? .zero,
-                    longestWork: turns.cpuTime.longest)
-            })
-        status.breakers = owner.openBreakers.map { type, state, queues in
-            var remaining: Duration?
-            if case .open(let until) = state { remaining = max(.zero, until - node.now) }
-            return NodeStatus.Breaker(
-                taskType: type, cooldown: remaining, queues: Array(queues.prefix(Limits.heldQueues)))
-        }
-        status.types = typeStats()
-        status.warnings = healthWarnings.filter { !$0.kind.isReportedClusterWide && !$0.kind.isApplicationProblem }.map(
-            \.text)
-        status.workers = node.workerPresence.snapshots(at: node.now)
-        status.workerLeases = leasesByWorker
-        status.waiting = owner.waitingTaskCounts()
-        for (index, ledger) in status.ledgers.enumerated() {
-            status.ledgers[index].counts = owner.copy(of: ledger.id)?.state.counts ?? TaskCounts()
-        }
-        status.featureLevel = Limits.featureLevel
-        status.newTypes = node.components.workerRequests.onLoop { $0.newTypes }
-        status.registryProblem = node.components.registry.onLoop { $0.problem }
-        let files = node.results.capacity
-        status.files = NodeStatus.Files(
-            count: UInt64(files.count), bytes: UInt64(files.bytes), limit: UInt64(files.limit))
-        let keys = owner.inspector.keySummary
-        status.keys = NodeStatus.Keys(
-            count: UInt64(keys.count), bytes: UInt64(keys.bytes), limit: UInt64(keys.limit))
-        return status
-    }
 
-    private var diskStatus: NodeStatus.Disk {
-        let status = node.ledgerWriter.status
-        return NodeStatus.Disk(
-            journalBytes: UInt64(status.bytesOnDisk), isFull: status.isFull, sync: node.configuration.sync.setting,
-            sinceSync: status.lastSync.map { node.now - $0 }, worstSync: status.maxSyncTime,
-            workBytes: node.platform.workFiles?.sizes.bytes.reduce(0) { $0 + $1.bytes })
-    }
 
-    /// The ledgers that this node owns, with the number of unfinished tasks in each.
-    var servedLedgers: [NodeStatus.Ledger] {
-        owner.ownedLedgers.map { NodeStatus.Ledger(id: $0, unfinished: UInt64(owner.unfinishedCount(of: $0) ?? 0)) }
-    }
 
-    var openCount: Int { owner.unfinishedCount }
-    var completedCount: UInt64 { owner.counters.completed }
-}
 
-/// The receipts built so far for a large batch. Accessed only on the event loop.
-private final class Receipts: @unchecked Sendable {
-    var tasks: [AcceptedTask] = []
-}
-
-/// A submission that is too large for one step and is accepted in parts. Accessed only on the event loop.
-struct SubmissionBatch: @unchecked Sendable {
-    /// The ledger that accepts the whole batch.
-    let home: LedgerID?
-    var specs: ArraySlice<TaskSpec>
-    var ids: ArraySlice<TaskID>
-    var accepted: [TaskID] = []
-    let done: (Result<[AcceptedTask], OwnerRejection>) -> Void
+    /// Draws from the seeded generator of `owner`, which keeps simulator runs reproducible.
+    func nextRandomNumber() -> UInt64 { owner.nextRandomNumber() }
 }
 
 extension Limits {

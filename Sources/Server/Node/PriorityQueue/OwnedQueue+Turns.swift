@@ -2,7 +2,6 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
-import ApusWorkStealing
 
 /// Processes the consequences of events at the end of an event loop turn, in two phases.
 ///
@@ -34,11 +33,11 @@ extension OwnedQueue {
         isDecisionDue = false
         // The permit may have expired since the last notification.
         updateReadiness()
-        acceptNextBatchPart()
+        batches.acceptNextPart(on: self)
         if owner.isRecovering { owner.continueRecoveryScan(at: node.now) }
-        queryParents()
+        dependencies.queryParents(on: self)
         advanceWorkflows()
-        resolveSignals()
+        dependencies.resolveSignals(on: self)
         if owner.hasPendingCallbacks { owner.createPendingDeliveries(at: node.now) }
         owner.setFreeSlots(slots.onLoop { $0.freeSlots })
         claimCredits(for: startCapacity)
@@ -64,8 +63,8 @@ extension OwnedQueue {
         guard !isStopped else { return }
         node.meters.onLoop.turns += 1
         if owner.readyCount > 0 { updateReadiness() }
-        serveThieves()
-        notifyWorkers()
+        thieves.serveThieves(on: self)
+        workers.notifyWorkers(on: self)
         // A task that just started may have used its queue's last credit.
         claimCredits(for: startCapacity)
         let ready = owner.readyCount
@@ -79,11 +78,11 @@ extension OwnedQueue {
         // A finished task may have unblocked local dependents.
         if owner.readyCount > ready || hasMoreToDecide { scheduleTurn() }
         node.components.slots.onLoop { $0.reportAndSteal() }
-        speedUpMaintenance()
+        maintenance.speedUp(on: self)
     }
 
     /// The number of tasks that could start now in local slots, on thieves or on workers.
-    private var startCapacity: Int { owner.freeSlots + parking.wanted + waitingWorkerNodes.wanted }
+    private var startCapacity: Int { owner.freeSlots + thieves.wanted + workers.wanted }
 
     var hasMoreToDecide: Bool {
         owner.hasDueParentPolls(at: node.now) || owner.hasDirtyWorkflows || owner.hasPendingCallbacks
@@ -116,32 +115,6 @@ extension OwnedQueue {
         }
     }
 
-    private func serveThieves() {
-        var unserved: [StealRequestQueue.Request] = []
-        while let (request, limit) = parking.nextRequest(ready: owner.readyCount, at: node.now) {
-            // Only a member's leases are revoked when it dies. A joining thief sends its request only once, so the
-            // request stays parked.
-            guard let member = view?.member(request.thief) else {
-                parking.remove(request.thief)
-                unserved.append(request)
-                continue
-            }
-            // A thief that has not advertised its task types runs an older release, which is assumed to have the same
-            // types as this node.
-            let types = node.capabilities.taskTypes(of: request.thief) ?? ownTypes
-            let count = owner.grantTasks(
-                to: request.thief, slots: Int(member.profile.slots), limit: limit,
-                minimumPriority: Priority(Int(request.minimumPriority)) ?? .low, bytes: Limits.grantBytes, at: node.now,
-                timestamp: node.timestamp, queues: node.capabilities.queues(of: request.thief), serves: types.contains)
-            parking.recordGrant(count, remaining: owner.readyCount)
-            if count == 0 {
-                // No ready task suits this thief, so its request stays parked.
-                parking.remove(request.thief)
-                unserved.append(request)
-            }
-        }
-        for request in unserved { parking.putBack(request) }
-    }
 
     private func setAlarm() {
         guard let due = owner.nextTimerDeadline else { return }
@@ -151,5 +124,18 @@ extension OwnedQueue {
                 $0.scheduleTurn()
             }
         }
+    }
+
+    /// Takes the owner's new journal records, and counts them for the metrics and the history.
+    private func takeUnwrittenRecords() -> [JournalRecord] {
+        let records = owner.takeUnwritten()
+        for record in records {
+            node.meters.onLoop.tasks.countEntries(CollectionOfOne(record), at: node.now) { owner.task($0) }
+            node.history.observe(record, events: exchange(&node.meters.onLoop.tasks.historyEvents, with: [])) {
+                owner.task($0)
+            }
+        }
+        node.meters.onLoop.errors.recordFailures(in: records) { owner.task($0) }
+        return records
     }
 }

@@ -8,7 +8,7 @@ extension OwnedQueue {
     func installSettings(of view: View) {
         owner.setQueueRules(queueRules(in: view))
         owner.setTypeRules(typeRules(in: view))
-        lender.install(view)
+        node.lender.install(view)
     }
 
     /// Returns this node's rules for each configured queue. Length and size limits are split evenly among the members
@@ -58,7 +58,7 @@ extension OwnedQueue {
             let ledger = view.home(ofQueue: claim.queue),
             self.owner.term(of: ledger.id) == ledger.term, self.owner.fencedUntil(ledger.id) == nil
         else { return reply(CreditGrant(number: claim.number, credits: 0, shortage: .noHome)) }
-        lender.lend(for: claim, to: owner, reply)
+        node.lender.lend(for: claim, to: owner, reply)
     }
 
     // MARK: Claiming credits

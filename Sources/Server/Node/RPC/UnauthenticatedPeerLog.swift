@@ -43,13 +43,6 @@ final class UnauthenticatedPeerLog: Sendable {
     }
 }
 
-extension OwnedQueue {
-    var unauthenticatedPeerWarning: String? {
-        node.unauthenticatedPeers.recentActivity(at: node.now).map {
-            "\(node.name) \($0); restrict its peer port (--peer) to the nodes of this cluster"
-        }
-    }
-}
 
 extension Limits {
     fileprivate static let unauthenticatedPeerWindow = Duration.seconds(60)

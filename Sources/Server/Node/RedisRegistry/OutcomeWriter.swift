@@ -121,7 +121,7 @@ final class OutcomeWriter: @unchecked Sendable {
     private func writeOutcome(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) {
         let (id, token) = (record.id, record.resultToken)
         // The lifetime counts from the task's end, also when the write is late or repeated after a failover.
-        let now = node.components.queue.onLoop { $0.wallClock }
+        let now = node.components.queue.onLoop { $0.maintenance.wallClock }
         let age = max(0, record.finishedAt.map { (now - $0).milliseconds } ?? 0)
         let stored = StoredResult(
             id: id, token: token, document: document(record, result, cluster),

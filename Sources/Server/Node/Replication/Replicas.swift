@@ -127,7 +127,7 @@ final class Replicas: @unchecked Sendable {
         _ id: LedgerID, forTerm term: Term, _ change: (inout Replica, inout [JournalRecord]) -> ReplicaReply
     ) -> ReplicaReply {
         // A primary never follows another primary. A view must depose it first.
-        if let own = node.components.queue.onLoop({ $0.term(of: id) }) { return .sealed(own) }
+        if let own = node.components.queue.onLoop({ $0.owner.term(of: id) }) { return .sealed(own) }
         // A ledger that the view no longer lists is permanently gone, so a node that still serves it is outdated.
         if let view, view.ledger(id) == nil, id < view.nextLedger { return .sealed(term.next) }
         // Seal a new replica with the view's term, so that a deposed primary cannot commit through it. Mutate the

@@ -236,32 +236,6 @@ extension TaskSnapshot {
     }
 }
 
-extension OwnedQueue {
-    /// The members that can store large results. Nil if this node has no view.
-    var resultHolders: ResultHolders? {
-        view.map { view in
-            let members = replicaCandidates(in: view)
-            return ResultHolders(alive: members.alive.sorted(), suspect: members.suspect.sorted())
-        }
-    }
-
-    var desiredReplicaCount: Int { max(1, Int(view?.settings.copies ?? 1)) }
-
-    /// The nodes that may store a new large result, and the number of replicas that it needs.
-    var resultPlacement: (alive: [StoreHolder], copies: Int) {
-        let me = StoreHolder(name: node.name, store: node.profile.store)
-        let alive = resultHolders?.alive ?? []
-        // If no node qualifies, storing the result locally is better than not storing it.
-        return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
-    }
-
-    /// Returns whether `holder` must keep each result, according to the tasks that this node owns.
-    func resultNeeds(of ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
-        guard isAuthoritative else { return ids.map { _ in .needed } }
-        let repairing = node.results.repairing
-        return ids.map { repairing.contains($0) ? .needed : owner.resultNeed(of: $0, by: holder) }
-    }
-}
 
 extension Limits {
     /// The timeout for sending or fetching one part of a large result. It includes the disk sync after the last part.

@@ -35,13 +35,6 @@ extension Call {
     }
 }
 
-extension OwnedQueue {
-    fileprivate var repairStatus: RepairStatus {
-        RepairStatus(
-            underReplicated: UInt64(node.results.countUnderReplicated()),
-            isReady: notReadyReason == nil && node.isStartupWaitOver)
-    }
-}
 
 extension NodeContext {
     var isStartupWaitOver: Bool { startupReadiness.isOver(after: now - startedAt) }

@@ -53,21 +53,7 @@ struct NodeSecurityService: SecurityService {
     }
 }
 
-extension OwnedQueue {
-    /// A warning for each API token that expires soon. Short-lived tokens are omitted, because they are meant to
-    /// expire.
-    var expiringTokenWarnings: [String] {
-        let now = node.timestamp
-        return (view?.settings.tokens ?? []).compactMap { token in
-            guard let end = token.expiresAt, now < end, end - now <= Limits.tokenExpiryWarningPeriod,
-                end - token.createdAt > Limits.tokenExpiryWarningPeriod
-            else { return nil }
-            return
-                "API token \(token.name) expires at \(end.rfc3339); give its clients a new token, then revoke the old one"
-        }
-    }
-}
 
 extension Limits {
-    fileprivate static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
+    static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
 }

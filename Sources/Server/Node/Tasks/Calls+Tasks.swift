@@ -40,7 +40,7 @@ extension Call {
     static var cancelAll: Call<CancelAllRequest, CancelAllReply> {
         .init(.cancelAll, from: .members, .cancelAllRequest, .cancelAllReply, deferredBy: \.queue) {
             queue, request, _, reply in
-            queue.cancelAll(request, reply)
+            BulkCancellation.start(request, on: queue, reply)
         }
     }
 
@@ -55,7 +55,7 @@ extension Call {
         .init(.changeDeadLetters, from: .members, .deadLetterChangeRequest, .deadLetterChangeReply, deferredBy: \.queue)
         {
             queue, request, _, reply in
-            queue.changeDeadLetters(request, reply)
+            BulkDeadLetterChange.start(request, on: queue, reply)
         }
     }
 
@@ -96,13 +96,13 @@ extension Call {
     /// those that are still unfinished.
     static var parentStates: Call<[TaskID], [ParentReply]> {
         .init(.parents, from: .members, .parents, .parentReplies, by: \.queue) { queue, parents, caller in
-            queue.lookUpParents(parents, for: caller.name)
+            queue.dependencies.lookUpParents(parents, for: caller.name, on: queue)
         }
     }
 
     static var parentsFinished: Call<[ParentUpdate], Void> {
         .init(.parentsEnded, from: .members, .parentUpdates, .none, by: \.queue) { queue, updates, _ in
-            queue.handleParentUpdates(updates)
+            queue.dependencies.handleParentUpdates(updates, on: queue)
         }
     }
 }

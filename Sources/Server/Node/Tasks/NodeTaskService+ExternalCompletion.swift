@@ -79,6 +79,3 @@ extension NodeTaskService {
     }
 }
 
-extension OwnedQueue {
-    fileprivate func nextRandomNumber() -> UInt64 { owner.nextRandomNumber() }
-}

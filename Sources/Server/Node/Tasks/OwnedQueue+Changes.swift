@@ -34,10 +34,11 @@ extension OwnedQueue {
         scheduleTurn()
     }
 
-    var deadLetterStats: NodeStatus.DeadLetters {
-        let deadLetterStats = owner.inspector.deadLetterSummary
-        return NodeStatus.DeadLetters(
-            count: UInt64(deadLetterStats.count), bytes: UInt64(deadLetterStats.cost), oldest: deadLetterStats.oldest,
-            dropped: deadLetterStats.dropped)
+
+    /// Starts or ends a purge. Dead letters that are removed during a purge are hidden in the archive.
+    func setPurging(_ isPurging: Bool) {
+        guard node.history.isPurging != isPurging else { return }
+        writeToJournal()
+        node.history.isPurging = isPurging
     }
 }

@@ -9,7 +9,7 @@ extension OwnedQueue {
     /// Accepts or deduplicates keyed tasks, and replies once the decisions are committed. The reply is nil if it is
     /// unknown whether they were committed.
     func handleKeyedSubmission(_ request: KeyedRequest, _ reply: @escaping @Sendable (KeyedReply?) -> Void) {
-        guard !isDraining, !owner.isPaused, hasMinimumReplicas(request.home) else { return reply(.unavailable) }
+        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(request.home, on: self) else { return reply(.unavailable) }
         guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }
         let retryAfter = UInt32(clamping: owner.retryAfter(request.specs))
         guard !node.ledgerWriter.isCongested else {
@@ -21,7 +21,7 @@ extension OwnedQueue {
             let decisions = try owner.submit(
                 request.specs, ids: request.ids, isResend: request.isResend, home: request.home, request: number,
                 at: node.now)
-            whenReplicated(number, in: request.home) { isCommitted in
+            placement.whenReplicated(number, in: request.home, on: self) { isCommitted in
                 reply(isCommitted ? .decided(decisions, holders: self.owner.holders(of: request.home)) : nil)
             }
             scheduleTurn()

@@ -2,14 +2,14 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Lists and searches tasks in steps, yielding to the event loop between steps.
+/// Lists, searches and groups tasks in steps, yielding to the event loop between steps.
 extension OwnedQueue {
     func listTasks(_ request: ListRequest, _ reply: @escaping @Sendable (ListReply) -> Void) {
         let limit = min(Int(request.limit), Limits.pageTasks + 1)
-        let (terms, matches) = (owner.terms, makeFilter(for: request))
+        let (terms, filter) = (owner.terms, TaskFilter(request))
         func visibleMatch(_ record: TaskRecord) -> TaskRecord? {
             let record = visibleRecord(record)
-            return record.spec.isWorkflow == request.listsWorkflows && matches(record, node.timestamp) ? record : nil
+            return record.spec.isWorkflow == request.listsWorkflows && filter.matches(record, at: node.timestamp, on: self) ? record : nil
         }
         func sendPage(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil) {
             reply(
@@ -29,8 +29,8 @@ extension OwnedQueue {
         // The dead letter index is incomplete during the recovery scan that follows a failover.
         if request.isDeadLetterQuery, !owner.isRecovering {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
-            return runInSteps { [self] in
-                let isOver = owner.inspector.search(&search) { matches($0, node.timestamp) }
+            return node.steps.run { [self] in
+                let isOver = owner.inspector.search(&search) { filter.matches($0, at: node.timestamp, on: self) }
                 if isOver { sendPage(search.tasks) }
                 return isOver
             }
@@ -38,7 +38,7 @@ extension OwnedQueue {
         var search = TaskSearch(
             before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
         search.scope = request.reading
-        runInSteps { [self] in
+        node.steps.run { [self] in
             let isOver = owner.inspector.search(&search, select: visibleMatch)
             if isOver { sendPage(search.tasks, stoppedAt: search.stoppedAt) }
             return isOver
@@ -48,9 +48,9 @@ extension OwnedQueue {
     func groupDeadLetters(_ request: ListRequest, _ reply: @escaping @Sendable (DeadLetterGroupsReply) -> Void) {
         var walk = DeadLetterGroupScan()
         let terms = owner.terms
-        let (now, matches) = (node.timestamp, makeFilter(for: request))
-        runInSteps { [self] in
-            owner.inspector.groupDeadLetters(&walk) { matches($0, now) }
+        let (now, filter) = (node.timestamp, TaskFilter(request))
+        node.steps.run { [self] in
+            owner.inspector.groupDeadLetters(&walk) { filter.matches($0, at: now, on: self) }
             if walk.isComplete {
                 reply(DeadLetterGroupsReply(groups: walk.groups, covered: ledgersOwned(since: terms)))
             }
@@ -63,24 +63,44 @@ extension OwnedQueue {
         Set(terms.filter { owner.term(of: $0.key) == $0.value }.keys)
     }
 
-    /// Calls `step` repeatedly until it returns true. Concurrent searches run round-robin, so other work waits for only
-    /// one step, however many searches are active.
-    func runInSteps(_ step: @escaping () -> Bool) {
-        // Most searches finish in their first step, so run it now. If other searches are queued, wait, so that a burst
-        // of requests cannot run one step each.
-        if searches.isEmpty, step() { return }
-        searches.append(step)
-        if searches.count == 1 { scheduleNextStep() }
+
+
+
+    func groupErrors(_ request: ListRequest, _ reply: @escaping @Sendable (ErrorsReply) -> Void) {
+        var scan = ErrorGroupScan()
+        let (terms, now) = (owner.terms, node.timestamp)
+        node.steps.run { [self] in
+            guard owner.inspector.groupErrors(&scan, where: { request.matches($0, at: now) }) else { return false }
+            var groups = scan.groups
+            for group in node.meters.onLoop.errors.recentGroups(
+                at: now, queue: request.queue, taskType: request.taskType)
+            {
+                groups.add(group)
+            }
+            reply(ErrorsReply(groups: groups, covered: ledgersOwned(since: terms)))
+            return true
+        }
     }
 
-    private func scheduleNextStep() { node.scheduler.execute { [self] in onLoop { $0.runNextStep() } } }
+    func findStalledKeys(_ reply: @escaping @Sendable (StalledKeys) -> Void) {
+        var scan = StalledKeyScan()
+        node.steps.run { [self] in
+            let isFinished = owner.inspector.findStalledKeys(&scan, at: node.now, timestamp: node.timestamp)
+            if isFinished { reply(scan.found) }
+            return isFinished
+        }
+    }
 
-    private func runNextStep() {
-        guard let step = searches.first else { return }
-        let isOver = step()
-        searches.removeFirst()
-        if !isOver { searches.append(step) }
-        if !searches.isEmpty { scheduleNextStep() }
+    /// Starts counting the outcomes of tasks that were retried individually. Some of them may have finished already.
+    private func startTrackingRetry(_ number: UInt64, of tasks: [TaskRecord]) {
+        node.meters.onLoop.retries.trackTasks(tasks.map(\.id), inRetry: number)
+        for task in tasks.compactMap({ owner.task($0.id) }) where task.status.isFinal {
+            node.meters.onLoop.retries.recordFinished(task)
+        }
+    }
+
+    func retryCounts(for number: UInt64) -> TaskCounts {
+        node.meters.onLoop.retries.counts(of: number) { owner.ledger(of: $0) != nil }
     }
 }
 

@@ -7,7 +7,7 @@ extension Call {
     /// Requests tasks for a node that has free slots.
     static var steal: Call<StealRequest, Void> {
         .init(.steal, from: .members, .stealRequest, .none, by: \.queue) { queue, request, thief in
-            queue.handleStealRequest(request, from: thief)
+            queue.thieves.handleStealRequest(request, from: thief, on: queue)
         }
     }
 

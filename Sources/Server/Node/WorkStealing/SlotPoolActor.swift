@@ -481,7 +481,7 @@ actor SlotPool {
 
     private func stealWork() {
         let queue = node.components.queue.onLoop {
-            (ready: $0.owner.ownReadyCount, head: $0.headPriority, isPaused: $0.owner.isPaused)
+            (ready: $0.owner.ownReadyCount, head: $0.owner.headPriority?.rawValue ?? 0, isPaused: $0.owner.isPaused)
         }
         let own = Thief.LocalLoad(
             slots: holder.slots, freeSlots: holder.freeSlots, soonFreeSlots: slotsFreeingSoon, held: holder.heldCount,

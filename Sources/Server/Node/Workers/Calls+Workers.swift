@@ -8,7 +8,7 @@ extension Call {
     static var acquireLeases: Call<WorkerLeaseRequest, WorkerGrant> {
         .init(.acquireLeases, from: .members, .workerLeaseRequest, .workerGrant, deferredBy: \.queue) {
             queue, request, poller, reply in
-            queue.handleLeaseRequest(request, from: poller, reply)
+            queue.workers.handleLeaseRequest(request, from: poller, on: queue, reply)
         }
     }
 
@@ -16,7 +16,7 @@ extension Call {
     static var workerOutcomes: Call<[WorkerReport], [WorkerVerdict?]> {
         .init(.finish, from: .members, .workerReports, .workerVerdicts, deferredBy: \.queue) {
             queue, reports, _, reply in
-            queue.handleWorkerReports(reports, reply)
+            queue.workers.handleWorkerReports(reports, on: queue, reply)
         }
     }
 
@@ -24,14 +24,14 @@ extension Call {
     static var reportProgress: Call<ProgressRequest, AttemptUpdate.Response> {
         .init(.note, from: .members, .progressRequest, .progressResponse, deferredBy: \.queue) {
             queue, update, _, reply in
-            queue.handleAttemptUpdate(update, reply)
+            queue.workers.handleAttemptUpdate(update, on: queue, reply)
         }
     }
 
     /// Announces that workers are waiting for tasks at the sending node.
     static var workerDemand: Call<WorkerInterest, Void> {
         .init(.expect, from: .members, .workerInterest, .none, by: \.queue) { queue, interest, poller in
-            queue.handleWorkerInterest(interest, from: poller)
+            queue.workers.handleWorkerInterest(interest, from: poller, on: queue)
         }
     }
 

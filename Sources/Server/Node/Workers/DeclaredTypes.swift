@@ -8,18 +8,6 @@ import Synchronization
 // Task types that a client has declared in its code. The cluster accepts tasks of these types before any worker has
 // served them.
 
-extension OwnedQueue {
-    /// A warning for each declared type that has ready tasks and whose first worker is overdue.
-    var unservedTypeWarnings: [String] {
-        let declared = node.components.workerRequests.onLoop { $0.types.all }.filter {
-            $0.isDeclared && !$0.isDeleted && node.timestamp - $0.at > Limits.firstWorkerGracePeriod
-        }
-        return declared.filter { owner.mayHaveReadyTasks([$0.name]) }.prefix(Limits.typesPerWarning).map { type in
-            "no worker has served type \"\(type.name)\" since it was declared \(MessageText.duration(node.timestamp - type.at)) ago; "
-                + "start a worker for it, or cancel its tasks if the name is misspelled"
-        }
-    }
-}
 
 /// Rate-limits the lookups of unknown task types on other nodes, so that a client that repeatedly submits a misspelled
 /// type cannot overload the cluster.
@@ -38,8 +26,8 @@ final class TypeLookupLimiter: Sendable {
 
 extension Limits {
     /// How long a declared type with waiting tasks may lack a worker before a warning is raised.
-    fileprivate static let firstWorkerGracePeriod = Duration.seconds(300)
-    fileprivate static let typesPerWarning = 10
+    static let firstWorkerGracePeriod = Duration.seconds(300)
+    static let typesPerWarning = 10
     fileprivate static let typeLookupsPerSecond = 20
     /// The time after which all nodes are assumed to know a new task type.
     static let newTypeAge = Duration.seconds(10)

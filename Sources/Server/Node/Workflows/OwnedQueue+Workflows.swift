@@ -51,7 +51,7 @@ extension OwnedQueue {
         var analyses: [WorkflowAnalysis] = []
         var causes: [WorkflowAnalysis.Lane: WaitCause] = [:]
         var unexplained: [TaskRecord] = []
-        runInSteps { [self] in
+        node.steps.run { [self] in
             // Explain only one lane per step, because the owner counts the tasks ahead of it, which may be many.
             while let task = unexplained.popLast() {
                 guard causes[WorkflowAnalysis.Lane(task)] == nil else { continue }

@@ -2,124 +2,139 @@ import ApusPrimitives
 import ApusTaskLedger
 
 /// Leases this node's tasks to workers, which may be connected to any node.
-extension OwnedQueue {
+///
+/// `@unchecked`: accessed only on the event loop.
+final class WorkerLeaseServer: @unchecked Sendable {
+    private let node: NodeContext
+    private var waitingNodes = WaitingWorkerNodes()
+    /// Generates the random holder IDs of worker leases.
+    private var leaseSecrets: SeededGenerator
+
+    init(_ node: NodeContext, seed: UInt64) {
+        self.node = node
+        leaseSecrets = SeededGenerator(seed: seed)
+    }
+
+    /// The total number of tasks that the waiting workers would take.
+    var wanted: Int { waitingNodes.wanted }
+
     /// Renews a worker's leases and leases new tasks to it. New leases are returned once they are committed.
     ///
     /// - Parameter workerNode: The node that the worker is connected to. That node may request only offers, without any
     ///   lease.
     func handleLeaseRequest(
-        _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, _ reply: @escaping @Sendable (WorkerGrant?) -> Void
+        _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, on queue: isolated OwnedQueue, _ reply: @escaping @Sendable (WorkerGrant?) -> Void
     ) {
         guard leaseRequest.wanted > 0 || !leaseRequest.held.isEmpty || leaseRequest.listsAllLeases else {
             return reply(
-                WorkerGrant(holder: node.identity, assignments: [], stopped: [], offers: offers(for: leaseRequest)))
+                WorkerGrant(holder: node.identity, assignments: [], stopped: [], offers: offers(for: leaseRequest, on: queue)))
         }
-        let stopped = owner.renewLeases(
+        let stopped = queue.owner.renewLeases(
             for: leaseRequest, at: workerNode.name, now: node.now, timestamp: node.timestamp)
         let holder = NodeID(name: leaseRequest.worker, generation: Generation(leaseSecrets.next()))
-        let tasks = owner.leaseTasks(
+        let tasks = queue.owner.leaseTasks(
             for: leaseRequest, as: holder, at: workerNode.name, bytes: Limits.leasedBytes, now: node.now,
             timestamp: node.timestamp)
-        scheduleTurn()
-        let extended = owner.ledgersWithUncommittedExtensions(of: leaseRequest.held)
+        queue.scheduleTurn()
+        let extended = queue.owner.ledgersWithUncommittedExtensions(of: leaseRequest.held)
         guard !tasks.isEmpty || !extended.isEmpty else {
             return reply(
-                WorkerGrant(holder: holder, assignments: [], stopped: stopped, offers: offers(for: leaseRequest)))
+                WorkerGrant(holder: holder, assignments: [], stopped: stopped, offers: offers(for: leaseRequest, on: queue)))
         }
         let ledgers = extended.union(tasks.map(\.ledger)).sorted()
         let collector = PartCollector(Set<LedgerID>(), of: ledgers.count) { [self] committed in
             let lost = tasks.filter { !committed.contains($0.ledger) }
-            if !lost.isEmpty { onLoop { $0.revokeLeases(lost) } }
+            if !lost.isEmpty { queue.onLoop { revokeLeases(lost, on: $0) } }
             let given = tasks.filter { committed.contains($0.ledger) }
             if given.isEmpty, !extended.isSubset(of: committed) { return reply(nil) }
-            let offers = onLoop {
+            let offers = queue.onLoop {
                 $0.failovers.recordTaskStarts(in: given.lazy.map(\.ledger), at: $0.node.timestamp)
-                return $0.offers(for: leaseRequest, given: given.count)
+                return self.offers(for: leaseRequest, given: given.count, on: $0)
             }
             reply(WorkerGrant(holder: holder, assignments: given, stopped: stopped, offers: offers))
         }
         for ledger in ledgers {
-            let request = commits.nextRequestNumber()
-            owner.whenCommitted(request, in: ledger)
-            whenCommitted(request) { isCommitted in collector.add { if isCommitted { $0.insert(ledger) } } }
+            let request = queue.commits.nextRequestNumber()
+            queue.owner.whenCommitted(request, in: ledger)
+            queue.whenCommitted(request) { isCommitted in collector.add { if isCommitted { $0.insert(ledger) } } }
         }
     }
 
     /// Returns the tasks that this node could lease to the worker. If some of the chosen tasks were gone, offers are
     /// always included, so that the worker's node can choose again.
-    private func offers(for leaseRequest: WorkerLeaseRequest, given: Int = 0) -> Offers? {
+    private func offers(for leaseRequest: WorkerLeaseRequest, given: Int = 0, on queue: isolated OwnedQueue) -> Offers? {
         let isShort = !leaseRequest.preferredTasks.isEmpty && given < Int(leaseRequest.wanted)
         let limit = max(leaseRequest.offerLimit, isShort ? Limits.offers.lowerBound : 0)
-        return limit > 0 ? owner.offers(for: leaseRequest, limit: limit, at: node.now) : nil
+        return limit > 0 ? queue.owner.offers(for: leaseRequest, limit: limit, at: node.now) : nil
     }
 
-    private func revokeLeases(_ tasks: [Assignment]) {
-        owner.revokeUndeliveredLeases(tasks.map(\.attempt), timestamp: node.timestamp)
-        scheduleTurn()
+    private func revokeLeases(_ tasks: [Assignment], on queue: isolated OwnedQueue) {
+        queue.owner.revokeUndeliveredLeases(tasks.map(\.attempt), timestamp: node.timestamp)
+        queue.scheduleTurn()
     }
 
     /// Records that workers are waiting for tasks at `workerNode`.
-    func handleWorkerInterest(_ interest: WorkerInterest, from workerNode: NodeID) {
-        waitingWorkerNodes.register(workerNode, for: interest, until: node.now + Limits.workerInterestLifetime)
-        scheduleTurn()
+    func handleWorkerInterest(_ interest: WorkerInterest, from workerNode: NodeID, on queue: isolated OwnedQueue) {
+        waitingNodes.register(workerNode, for: interest, until: node.now + Limits.workerInterestLifetime)
+        queue.scheduleTurn()
     }
 
     /// Notifies the nodes whose workers have a pending notification or may find a ready task here.
-    func notifyWorkers() {
-        for (workerNode, workers) in owner.takeWorkersToNotify() {
+    func notifyWorkers(on queue: isolated OwnedQueue) {
+        for (workerNode, workers) in queue.owner.takeWorkersToNotify() {
             guard let process = node.nodeID(named: workerNode) else { continue }
             node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: workers, taskTypes: []), to: process)
         }
-        for (workerNode, types) in waitingWorkerNodes.takeNodesToNotify(
-            upTo: owner.readyCount, at: node.now, where: { owner.mayHaveReadyTasks([$0]) })
+        for (workerNode, types) in waitingNodes.takeNodesToNotify(
+            upTo: queue.owner.readyCount, at: node.now, where: { queue.owner.mayHaveReadyTasks([$0]) })
         {
             node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: [], taskTypes: types), to: workerNode)
         }
     }
 
     /// Records the outcomes that workers report, and replies with a verdict for each once it is committed.
-    func handleWorkerReports(_ reports: [WorkerReport], _ reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void) {
+    func handleWorkerReports(_ reports: [WorkerReport], on queue: isolated OwnedQueue, _ reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void) {
         let verdicts = PartCollector([WorkerVerdict?](repeating: nil, count: reports.count), of: reports.count) {
             reply($0)
         }
         for (index, report) in reports.enumerated() {
-            let request = commits.nextRequestNumber()
-            let isTaken = owner.receive(
+            let request = queue.commits.nextRequestNumber()
+            let isTaken = queue.owner.receive(
                 report.report, of: report.holder, request: request, at: node.now, timestamp: node.timestamp,
-                into: &effects)
+                into: &queue.effects)
             guard isTaken else {
                 verdicts.add { _ in }
                 continue
             }
-            whenCommitted(request) { isCommitted in
-                let verdict = isCommitted ? self.verdict(on: report.report) : nil
+            queue.whenCommitted(request) { isCommitted in
+                let verdict = isCommitted ? self.verdict(for: report.report, on: queue) : nil
                 verdicts.add { $0[index] = verdict }
             }
         }
-        scheduleTurn()
+        queue.scheduleTurn()
     }
 
     /// Records an attempt's progress or checkpoint.
     ///
     /// - Parameter reply: For a checkpoint, called after the commit. Receives nil if the outcome is unknown.
-    func handleAttemptUpdate(_ update: ProgressRequest, _ reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void)
+    func handleAttemptUpdate(_ update: ProgressRequest, on queue: isolated OwnedQueue, _ reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void)
     {
-        let response = owner.handleAttemptUpdate(
+        let response = queue.owner.handleAttemptUpdate(
             update.update, from: update.holder, at: node.now, timestamp: node.timestamp)
         if response == .recorded, update.update.checkpoint != nil {
-            let request = commits.nextRequestNumber()
-            owner.whenCommitted(request, in: update.update.attempt.ledger)
-            whenCommitted(request) { isCommitted in reply(isCommitted ? .recorded : nil) }
+            let request = queue.commits.nextRequestNumber()
+            queue.owner.whenCommitted(request, in: update.update.attempt.ledger)
+            queue.whenCommitted(request) { isCommitted in reply(isCommitted ? .recorded : nil) }
         } else {
             reply(response)
         }
-        scheduleTurn()
+        queue.scheduleTurn()
     }
 
-    private func verdict(on report: AttemptReport) -> WorkerVerdict {
-        let record = owner.task(report.attempt.id)
+    private func verdict(for report: AttemptReport, on queue: isolated OwnedQueue) -> WorkerVerdict {
+        let record = queue.owner.task(report.attempt.id)
         return WorkerVerdict(
-            isRecorded: report.outcome == .released || owner.hasRecordedOutcome(report.attempt), status: record?.status,
+            isRecorded: report.outcome == .released || queue.owner.hasRecordedOutcome(report.attempt), status: record?.status,
             due: record?.due)
     }
 }

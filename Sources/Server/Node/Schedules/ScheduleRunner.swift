@@ -12,8 +12,24 @@ import ApusWire
 /// `Timetable` determines the next firing, and `TaskOwner` records the decision as an entry of that ledger. Schedules
 /// follow this node's wall clock. The alarm fires when the next schedule is due, and at least every
 /// `Limits.scheduleAlarm` in case the clock was changed.
-extension OwnedQueue {
-    func installSchedules(of view: View) {
+///
+/// `@unchecked`: accessed only on the event loop.
+final class ScheduleRunner: @unchecked Sendable {
+    private let node: NodeContext
+    private let alarm: Alarm<Timestamp>
+    private var timetable = Timetable()
+
+    init(_ node: NodeContext) {
+        self.node = node
+        alarm = Alarm(on: node.scheduler)
+    }
+
+    /// The number of schedules that missed their last firing.
+    var lateCount: Int { timetable.late.count }
+
+    func stop() { alarm.cancel() }
+
+    func install(_ view: View, on queue: isolated OwnedQueue) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         var plans: [Timetable.Plan] = []
         if view.member(node.identity) != nil {
@@ -32,33 +48,33 @@ extension OwnedQueue {
             }
             return (
                 try ScheduleTiming(schedule, zones: &zones),
-                owner.lastFiring(of: plan.name, version: plan.version, in: home.id)
+                queue.owner.lastFiring(of: plan.name, version: plan.version, in: home.id)
             )
         }
-        setScheduleAlarm()
+        setAlarm(on: queue)
     }
 
-    private func setScheduleAlarm() {
-        guard let at = timetable.nextEvaluation else { return scheduleAlarm.cancel() }
+    private func setAlarm(on queue: isolated OwnedQueue) {
+        guard let at = timetable.nextEvaluation else { return alarm.cancel() }
         let remaining = Duration.milliseconds(at.milliseconds - node.timestamp.milliseconds)
         let wait = min(max(remaining, .microseconds(100)), Limits.scheduleAlarm)
-        scheduleAlarm.set(for: at, after: wait) { [self] in onLoop { $0.fireDueSchedules() } }
+        alarm.set(for: at, after: wait) { [self] in queue.onLoop { fireDueSchedules(on: $0) } }
     }
 
-    private func fireDueSchedules() {
+    private func fireDueSchedules(on queue: isolated OwnedQueue) {
         let now = node.timestamp
         // Any remaining firings are handled in a later turn.
         for _ in 0..<Limits.firingsPerTurn {
             guard let due = timetable.nextDue(at: now) else { break }
-            if let problem = fireSchedule(due) {
+            if let problem = fireSchedule(due, on: queue) {
                 timetable.scheduleRetry(due, problem, at: now)
             } else {
                 timetable.markDecided(due)
             }
         }
         logMissedFirings()
-        scheduleTurn()
-        setScheduleAlarm()
+        queue.scheduleTurn()
+        setAlarm(on: queue)
     }
 
     private func logMissedFirings() {
@@ -73,7 +89,7 @@ extension OwnedQueue {
     }
 
     /// A warning about schedules that missed their last firing. A schedule's next successful firing clears it.
-    var scheduleWarnings: [String] {
+    var warnings: [String] {
         let late = timetable.late
         guard let first = late.first, let time = first.times.last else { return [] }
         let others =
@@ -86,11 +102,11 @@ extension OwnedQueue {
     }
 
     /// Decides one firing. Returns nil on success, or the reason why the firing is blocked.
-    private func fireSchedule(_ due: Timetable.Due) -> String? {
-        guard let view, let schedule = view.settings.schedule(due.name), let home = view.home(ofSchedule: due.name)
+    private func fireSchedule(_ due: Timetable.Due, on queue: isolated OwnedQueue) -> String? {
+        guard let view = queue.view, let schedule = view.settings.schedule(due.name), let home = view.home(ofSchedule: due.name)
         else { return "the schedule no longer exists" }
-        guard !isDraining else { return "\(node.name) is draining" }
-        guard !owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
+        guard !queue.isDraining else { return "\(node.name) is draining" }
+        guard !queue.owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
         guard !node.ledgerWriter.isFull else { return "the disk of \(node.name) is full" }
         guard !node.ledgerWriter.isCongested else { return "the disk of \(node.name) is too slow" }
         var spec: TaskSpec
@@ -106,18 +122,18 @@ extension OwnedQueue {
             of: Firing(schedule: due.name, version: due.version, time: due.time),
             delay: jitter > late ? jitter - late : 0)
         spec.idempotency?.window = node.configuration.firingKeyRetention
-        guard let id = owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970).first
+        guard let id = queue.owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970).first
         else {
             return "a task ID could not be generated"
         }
-        let number = commits.nextRequestNumber()
+        let number = queue.commits.nextRequestNumber()
         do throws(KeyedRejection) {
-            let decision = try owner.fire(
+            let decision = try queue.owner.fire(
                 spec, id: id, overlap: schedule.overlap, home: home.id, request: number, at: node.now,
-                timestamp: node.timestamp, into: &effects)
+                timestamp: node.timestamp, into: &queue.effects)
             switch decision {
             case .decided(let outcome):
-                whenCommitted(number) { isCommitted in
+                queue.whenCommitted(number) { isCommitted in
                     guard isCommitted else { return }
                     self.timetable.recordFiring(FiringRecord(time: due.time, outcome: outcome), for: due)
                 }
@@ -135,7 +151,7 @@ extension OwnedQueue {
     }
 
     /// Returns the status of the named schedule or, if `name` is nil, of all schedules whose home is this node.
-    func scheduleStatuses(_ name: String?) -> [ScheduleStatus] {
+    func statuses(named name: String?) -> [ScheduleStatus] {
         timetable.states(of: name).map {
             ScheduleStatus(name: $0.name, version: $0.version, recent: $0.recent, problem: $0.problem)
         }

@@ -2,44 +2,6 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-extension OwnedQueue {
-    /// The leases that each worker holds on this node's tasks, whichever node the worker polls.
-    var leasesByWorker: [WorkerLeaseSummary] {
-        var runs: [NodeName: [WorkerLeaseSummary.Run]] = [:]
-        for ledger in owner.ownedLedgers {
-            for id in owner.copy(of: ledger)?.state.leased ?? [] {
-                // Only workers' leases have a duration, so this skips tasks that are leased to nodes.
-                guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil else {
-                    continue
-                }
-                runs[lease.holder.name, default: []].append(
-                    WorkerLeaseSummary.Run(
-                        task: id, taskType: record.spec.type,
-                        since: lease.isStarted ? record.startedAt ?? lease.at : lease.at))
-            }
-        }
-        return runs.sorted { $0.key < $1.key }.prefix(Limits.reportedWorkers).map { worker, runs in
-            WorkerLeaseSummary(
-                worker: worker, count: UInt32(clamping: runs.count),
-                runs: Array(runs.sorted { ($0.since, $0.task) < ($1.since, $1.task) }.prefix(Limits.reportedWorkerRuns))
-            )
-        }
-    }
-
-    var workerStats: WorkerStats {
-        let responsive = node.workerPresence.snapshots(at: node.now).filter { !$0.isUnresponsive }
-        return WorkerStats(
-            count: responsive.count, slots: responsive.reduce(0) { $0 + Int($1.info.slots ?? $1.limit) },
-            stuck: responsive.reduce(0) { $0 + Int($1.info.stuck ?? 0) },
-            busy: leasesByWorker.reduce(0) { $0 + Int($1.count) })
-    }
-
-    /// Warnings about the workers that poll this node: stuck handlers and shared names.
-    var workerWarnings: (hanging: [String], shared: [String]) {
-        let workers = node.workerPresence.snapshots(at: node.now)
-        return (WorkerWarnings.stuckHandlerWarnings(for: workers), WorkerWarnings.sharedNameWarnings(for: workers))
-    }
-}
 
 /// Worker totals for this node's metrics. The values of all nodes add up to the cluster's totals.
 struct WorkerStats: Sendable {

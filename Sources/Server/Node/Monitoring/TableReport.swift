@@ -3,29 +3,41 @@ import ApusSecurity
 import ApusTaskLedger
 import ApusViews
 
-extension OwnedQueue {
-    /// Statistics for every bounded table that clients, peers or time can fill, sorted by name. The manual's
-    /// `Monitoring.md` describes the tables.
-    var tableStats: [TableStats] {
+/// Statistics for every bounded table that clients, peers or time can fill. The manual's `Monitoring.md` describes the
+/// tables.
+struct TableReport {
+    /// All tables, sorted by name.
+    let tables: [TableStats]
+    /// The names of the tables that are identical on all nodes.
+    private let clusterWide: Set<String>
+
+    init(of queue: isolated OwnedQueue) {
+        let node = queue.node
         let actors = node.components
         let meter = node.meters.onLoop.tasks
         let own = [
             TableStats(
                 "queues_with_metrics", entries: meter.queues.count - 1, limit: node.configuration.metricsQueues),
-            replicaRejections.stats(at: node.now), node.workerPresence.tableStats(at: node.now),
+            queue.replication.tableStats, node.workerPresence.tableStats(at: node.now),
             actors.membership.onLoop { $0.tableStats },
             node.results.tableStats, node.tokenless.tableStats(at: node.now),
         ]
+        let cluster = Self.clusterTables(in: queue.view?.settings ?? ClusterSettings(), of: node)
         let others =
-            actors.workerRequests.onLoop { $0.tableStats } + node.tableStats + clusterTableStats
+            actors.workerRequests.onLoop { $0.tableStats } + node.tableStats + cluster
             + node.authenticator.policy.tableStats(at: node.now)
-        return (own + others).sorted { $0.name < $1.name }
+        tables = (own + others).sorted { $0.name < $1.name }
+        clusterWide = Set(cluster.map(\.name))
     }
 
-    /// Statistics for the tables that are identical on all nodes.
-    private var clusterTableStats: [TableStats] {
-        let settings = view?.settings ?? ClusterSettings()
-        return [
+    /// Returns warnings about full tables that reject entries. A cluster-wide table produces the same text on every
+    /// node.
+    func warnings(for node: NodeName) -> [String] {
+        tables.compactMap { $0.capacityWarning(for: clusterWide.contains($0.name) ? "the cluster" : node.rawValue) }
+    }
+
+    private static func clusterTables(in settings: ClusterSettings, of node: NodeContext) -> [TableStats] {
+        [
             node.components.workerRequests.onLoop { $0.typeTableStats },
             TableStats(
                 "queue_settings", entries: settings.queues.count, limit: Limits.configuredQueues,
@@ -46,13 +58,5 @@ extension OwnedQueue {
                 "task_type_settings", entries: settings.types.count, limit: Limits.configuredTypes,
                 remedy: "reset the settings of unused task types (PATCH /api/task-types/NAME)"),
         ]
-    }
-
-    /// Warnings about full tables that reject entries. A cluster-wide table produces the same text on every node.
-    var tableWarnings: [String] {
-        let shared = Set(clusterTableStats.map(\.name))
-        return tableStats.compactMap {
-            $0.capacityWarning(for: shared.contains($0.name) ? "the cluster" : node.name.rawValue)
-        }
     }
 }

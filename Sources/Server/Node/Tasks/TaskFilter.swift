@@ -4,38 +4,43 @@ import ApusTaskLedger
 import ApusWire
 
 /// Matches tasks against the filters of a list request.
-extension OwnedQueue {
-    /// Returns a predicate that applies all filters of a request. The predicate reads `owner`, so it cannot be used
-    /// while `owner` is being mutated.
-    func makeFilter(for request: ListRequest) -> (TaskRecord, Timestamp) -> Bool {
-        let text = request.text.map(TextSearch.init)
-        // Cache the last workflow's match, because the steps of a workflow are consecutive.
-        var named: (workflow: TaskID, fits: Bool)?
-        return { [self] record, now in
-            guard request.matches(record, at: now) else { return false }
-            if let wanted = request.waiting {
-                let kind = TaskKind(queue: record.spec.queue, type: record.spec.type)
-                guard let reason = owner.waitReason(of: record),
-                    wanted == (reason.mayBeUnserved && request.unserved.contains(kind) ? .unserved : reason)
-                else { return false }
-            }
-            if let wanted = request.listsMessages, isTopicMessage(record) != wanted { return false }
-            guard let text, !text.matches(record, andPayload: request.readsPayloads) else { return true }
-            guard let workflow = record.spec.workflow?.workflow else { return false }
-            if named?.workflow != workflow {
-                named = (workflow, text.matches(owner.task(workflow)?.spec.labels[WorkflowDraft.nameLabel]))
-            }
-            return named?.fits == true
+final class TaskFilter {
+    private let request: ListRequest
+    private let text: TextSearch?
+    /// Whether the name of the last workflow matched `text`. Cached because the steps of a workflow are consecutive.
+    private var lastWorkflow: (workflow: TaskID, isMatch: Bool)?
+
+    init(_ request: ListRequest) {
+        self.request = request
+        text = request.text.map(TextSearch.init)
+    }
+
+    /// Returns whether the task passes all filters. Reads `queue.owner`, so it must not be called while that is being
+    /// mutated.
+    func matches(_ record: TaskRecord, at now: Timestamp, on queue: isolated OwnedQueue) -> Bool {
+        guard request.matches(record, at: now) else { return false }
+        if let wanted = request.waiting {
+            let kind = TaskKind(queue: record.spec.queue, type: record.spec.type)
+            guard let reason = queue.owner.waitReason(of: record),
+                wanted == (reason.mayBeUnserved && request.unserved.contains(kind) ? .unserved : reason)
+            else { return false }
         }
+        if let wanted = request.listsMessages, isTopicMessage(record, on: queue) != wanted { return false }
+        guard let text, !text.matches(record, andPayload: request.readsPayloads) else { return true }
+        guard let workflow = record.spec.workflow?.workflow else { return false }
+        if lastWorkflow?.workflow != workflow {
+            lastWorkflow = (workflow, text.matches(queue.owner.task(workflow)?.spec.labels[WorkflowDraft.nameLabel]))
+        }
+        return lastWorkflow?.isMatch == true
     }
 
     /// Returns whether a workflow represents a topic message. Such a workflow has no marker, but each of its tasks has
     /// topic and subscription labels. A message without subscribers has no tasks.
-    private func isTopicMessage(_ root: TaskRecord) -> Bool {
+    private func isTopicMessage(_ root: TaskRecord, on queue: isolated OwnedQueue) -> Bool {
         guard case .root(let plan)? = root.spec.workflow?.role, !plan.stopsOnFailure, plan.callbacks.isEmpty,
             let name = root.spec.labels[WorkflowDraft.nameLabel]
         else { return false }
-        guard let labels = owner.anyStep(of: root.id)?.spec.labels else { return true }
+        guard let labels = queue.owner.anyStep(of: root.id)?.spec.labels else { return true }
         return labels[TopicMessage.topicLabel] == name && labels[TopicMessage.subscriptionLabel] != nil
     }
 }

@@ -3,22 +3,39 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Resolves dependencies between tasks that have different owners. See `TaskOwner+Dependencies`.
-extension OwnedQueue {
+/// Exchanges the outcomes of parent tasks with other owners: polls the remote parents of owned tasks, and notifies the
+/// nodes that watch owned tasks. See `TaskOwner+Dependencies`.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class ParentTracker: @unchecked Sendable {
+    private let node: NodeContext
+    /// The nodes whose tasks depend on tasks of this node.
+    private var watchers = ParentWatchers()
+
+    init(_ node: NodeContext) { self.node = node }
+
+    /// Returns whether another node waits for this task to finish.
+    func isWatched(_ id: TaskID) -> Bool { watchers.isWatched(id) }
+
+    /// Removes the watchers of all other ledgers, and deallocates them off the event loop.
+    func retainWatchers(of ledgers: [LedgerID]) {
+        if let removed = watchers.retain(only: ledgers) { node.platform.discard(DeferredRelease(removed)) }
+    }
+
     /// Requests the state of the remote parents that this node's tasks wait for.
-    func queryParents() {
-        let parents = owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
+    func queryParents(on queue: isolated OwnedQueue) {
+        let parents = queue.owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
         guard !parents.isEmpty else { return }
         let resolver = DependencyResolver(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             let found = await resolver.lookUpParents(parents)
-            node.scheduler.execute { self.onLoop { $0.handleParentLookups(found) } }
+            node.scheduler.execute { queue.onLoop { self.handleParentLookups(found, on: $0) } }
         }
     }
 
     /// Finds the tasks that now represent the signals of retried tasks.
-    func resolveSignals() {
-        guard owner.hasSignalLookups, case let lookups = owner.takeSignalLookups(at: node.now), !lookups.isEmpty else {
+    func resolveSignals(on queue: isolated OwnedQueue) {
+        guard queue.owner.hasSignalLookups, case let lookups = queue.owner.takeSignalLookups(at: node.now), !lookups.isEmpty else {
             return
         }
         let resolver = DependencyResolver(node: node)
@@ -28,7 +45,7 @@ extension OwnedQueue {
             }
             if tasks.contains(nil) { await node.scheduler.sleep(for: Limits.parentNotFoundRetryInterval) }
             node.scheduler.execute {
-                self.onLoop {
+                queue.onLoop {
                     $0.owner.finishSignalLookups(lookups, tasks: tasks)
                     $0.scheduleTurn()
                 }
@@ -36,29 +53,29 @@ extension OwnedQueue {
         }
     }
 
-    private func handleParentLookups(_ found: [(parent: TaskID, lookup: ParentLookup)]) {
-        for (parent, look) in found {
-            switch look {
-            case .finished(let outcome): owner.handleParentOutcome(parent, outcome, timestamp: node.timestamp)
-            case .unfinished: owner.handleParentFound(parent)
-            case .unknown: owner.handleParentNotFound(parent, at: node.now, timestamp: node.timestamp)
+    private func handleParentLookups(_ found: [(parent: TaskID, lookup: ParentLookup)], on queue: isolated OwnedQueue) {
+        for (parent, lookup) in found {
+            switch lookup {
+            case .finished(let outcome): queue.owner.handleParentOutcome(parent, outcome, timestamp: node.timestamp)
+            case .unfinished: queue.owner.handleParentFound(parent)
+            case .unknown: queue.owner.handleParentNotFound(parent, at: node.now, timestamp: node.timestamp)
             // The parent is queried again later.
             case .unavailable: break
             }
         }
-        scheduleTurn()
+        queue.scheduleTurn()
     }
 
     /// Returns the state of owned tasks that other tasks depend on.
     ///
     /// - Parameter caller: The requesting node. If it is a peer, it is notified when the unfinished tasks finish.
-    func lookUpParents(_ parents: [TaskID], for caller: NodeName) -> [ParentReply] {
+    func lookUpParents(_ parents: [TaskID], for caller: NodeName, on queue: isolated OwnedQueue) -> [ParentReply] {
         var bytes = 0
         return parents.map { id in
-            guard let record = owner.task(id) else { return .unknown }
-            guard isAuthoritative, owner.isVisible(record), var outcome = record.outcome else {
-                owner.markSignalAwaited(id)
-                if caller != node.name, let ledger = owner.ledger(of: id) { watchers.add(caller, of: id, in: ledger) }
+            guard let record = queue.owner.task(id) else { return .unknown }
+            guard queue.isAuthoritative, queue.owner.isVisible(record), var outcome = record.outcome else {
+                queue.owner.markSignalAwaited(id)
+                if caller != node.name, let ledger = queue.owner.ledger(of: id) { watchers.add(caller, of: id, in: ledger) }
                 return .unfinished
             }
             bytes += outcome.result?.count ?? 0
@@ -83,9 +100,9 @@ extension OwnedQueue {
     }
 
     /// Applies the parent outcomes that another owner sent.
-    func handleParentUpdates(_ updates: [ParentUpdate]) {
-        for item in updates { owner.handleParentOutcome(item.parent, item.outcome, timestamp: node.timestamp) }
-        scheduleTurn()
+    func handleParentUpdates(_ updates: [ParentUpdate], on queue: isolated OwnedQueue) {
+        for item in updates { queue.owner.handleParentOutcome(item.parent, item.outcome, timestamp: node.timestamp) }
+        queue.scheduleTurn()
     }
 }
 

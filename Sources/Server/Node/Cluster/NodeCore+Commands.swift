@@ -1,0 +1,24 @@
+import ApusPrimitives
+import ApusWire
+import Logging
+
+/// Handles operator commands for this node, which any node may have forwarded.
+extension NodeCore {
+    /// Executes a command, and returns false if this node does not support it. Must be called on the event loop.
+    func handleNodeCommand(_ command: NodeAdminRequest) -> Bool {
+        switch command {
+        case .drain: context.components.queue.onLoop { $0.drain() }
+        case .leave:
+            context.components.queue.onLoop { $0.drain() }
+            requestStop(Self.leaveRequestedByClient)
+        case .log(let name, let time):
+            guard let shared = context.configuration.logLevel, let level = Logger.Level(rawValue: name) else {
+                return false
+            }
+            shared.set(level, for: time)
+            context.logger.notice("log level changed", metadata: ["level": "\(level)"])
+        case .dismiss(let process): context.dismiss(process)
+        }
+        return true
+    }
+}

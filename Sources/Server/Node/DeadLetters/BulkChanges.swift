@@ -1,0 +1,210 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusWire
+
+
+/// One request to retry or purge all matching dead letters. Runs in steps, and yields to the event loop between steps.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class BulkDeadLetterChange: @unchecked Sendable {
+    private let request: DeadLetterChangeRequest
+    private let reply: @Sendable (DeadLetterChangeReply) -> Void
+    private let tally: CommitTally
+    private var progress: TaskOwner.BulkChangeProgress
+
+    private init(
+        _ request: DeadLetterChangeRequest, _ tally: CommitTally,
+        _ reply: @escaping @Sendable (DeadLetterChangeReply) -> Void
+    ) {
+        self.request = request
+        self.tally = tally
+        self.reply = reply
+        progress = TaskOwner.BulkChangeProgress(readsErrors: request.filter.error != nil || request.filter.group != nil)
+    }
+
+    /// Starts the change. `reply` is called once all of its commits have succeeded or failed.
+    static func start(
+        _ request: DeadLetterChangeRequest, on queue: isolated OwnedQueue,
+        _ reply: @escaping @Sendable (DeadLetterChangeReply) -> Void
+    ) {
+        let tally = CommitTally(startedAt: queue.node.timestamp, terms: queue.owner.terms)
+        BulkDeadLetterChange(request, tally, reply).runStep(on: queue)
+    }
+
+    private func runStep(on queue: isolated OwnedQueue) {
+        guard !queue.isStopped else {
+            return reply(
+                DeadLetterChangeReply(
+                    changed: UInt64(progress.done), remaining: UInt64(progress.deferred), isCommitted: false))
+        }
+        let node = queue.node
+        let before = progress.done
+        queue.setPurging(request.isPurge)
+        queue.owner.changeDeadLetters(
+            &progress, isPurge: request.isPurge, at: node.now, timestamp: node.timestamp,
+            request: {
+                let number = queue.commits.nextRequestNumber()
+                tally.awaitCommit(of: number, on: queue)
+                return number
+            },
+            where: { record in
+                // Use the request's start time, so that tasks that fail during the operation do not match an age
+                // filter.
+                request.filter.matches(record, at: tally.startedAt)
+            })
+        queue.setPurging(false)
+        if let retry = request.filter.retry {
+            node.meters.onLoop.retries.trackTasks(progress.restarted, inRetry: retry)
+        }
+        if progress.done > before { queue.scheduleTurn() }
+        guard progress.isComplete else {
+            return node.scheduler.execute { [self] in queue.onLoop { runStep(on: $0) } }
+        }
+        let covered = queue.ledgersOwned(since: tally.terms)
+        tally.whenSettled { [progress, reply] isCommitted in
+            var result = DeadLetterChangeReply(
+                changed: UInt64(progress.done), remaining: UInt64(progress.deferred), isCommitted: isCommitted,
+                covered: covered)
+            result.rejected = UInt64(progress.rejected)
+            reply(result)
+        }
+    }
+}
+
+/// One request to cancel all matching tasks, newest first. Tasks submitted during the operation are not affected.
+///
+/// Each step either searches for tasks or cancels some of the tasks that were found.
+final class BulkCancellation {
+    private let isDryRun: Bool
+    private let filter: TaskFilter
+    private let reply: @Sendable (CancelAllReply) -> Void
+    private let tally: CommitTally
+    private let startedAt: Instant
+    private var search: TaskSearch
+    private var isSearchOver = false
+    /// The matching tasks that have not been cancelled yet.
+    private var found: ArraySlice<TaskID> = []
+    private var result = CancelAllReply(cancelled: 0, requested: 0, stoppedAt: nil, isCommitted: true)
+
+    private init(
+        _ request: CancelAllRequest, _ tally: CommitTally, at now: Instant,
+        _ reply: @escaping @Sendable (CancelAllReply) -> Void
+    ) {
+        isDryRun = request.isDryRun
+        filter = TaskFilter(request.filter)
+        self.reply = reply
+        self.tally = tally
+        startedAt = now
+        search = TaskSearch(
+            before: request.filter.before, since: request.filter.since, limit: 1,
+            budget: request.filter.budget.map { max(1, Int($0)) })
+        search.scope = request.filter.reading
+    }
+
+    /// Starts the cancellation. `reply` is called once all of its commits have succeeded or failed.
+    static func start(
+        _ request: CancelAllRequest, on queue: isolated OwnedQueue,
+        _ reply: @escaping @Sendable (CancelAllReply) -> Void
+    ) {
+        let tally = CommitTally(startedAt: queue.node.timestamp, terms: queue.owner.terms)
+        let cancellation = BulkCancellation(request, tally, at: queue.node.now, reply)
+        queue.node.steps.run { cancellation.runStep(on: queue) }
+    }
+
+    /// Runs one step, and returns whether it was the last.
+    private func runStep(on queue: isolated OwnedQueue) -> Bool {
+        if found.isEmpty { findTasks(on: queue) } else { cancelFoundTasks(on: queue) }
+        guard found.isEmpty else { return false }
+        // Stop early if the journal is congested or the request has run for long. The caller resumes from the returned
+        // position.
+        let shouldYield = queue.node.now - startedAt > Limits.bulkCancelTimeLimit || queue.node.ledgerWriter.isCongested
+        if !isSearchOver, queue.isStopped || !isDryRun && shouldYield {
+            search.stop()
+            isSearchOver = true
+        }
+        guard isSearchOver else { return false }
+        result.stoppedAt = search.stoppedAt
+        result.covered = queue.ledgersOwned(since: tally.terms)
+        tally.whenSettled { [result, reply] isCommitted in
+            var result = result
+            result.isCommitted = isCommitted
+            reply(result)
+        }
+        return true
+    }
+
+    private func findTasks(on queue: isolated OwnedQueue) {
+        isSearchOver = queue.owner.inspector.search(&search) { record in
+            guard filter.matches(record, at: tally.startedAt, on: queue), queue.owner.isBulkCancellable(record) else {
+                return nil
+            }
+            if isDryRun { result.count(record.lease == nil ? .cancelled : .requested) } else { found.append(record.id) }
+            return nil
+        }
+    }
+
+    private func cancelFoundTasks(on queue: isolated OwnedQueue) {
+        for id in found.prefix(Limits.cancelledPerStep) {
+            let number = queue.commits.nextRequestNumber()
+            let decision = queue.owner.cancel(id, request: number, timestamp: queue.node.timestamp, into: &queue.effects)
+            if decision == .cancelled || decision == .requested { tally.awaitCommit(of: number, on: queue) }
+            result.count(decision)
+        }
+        found = found.dropFirst(Limits.cancelledPerStep)
+        queue.scheduleTurn()
+    }
+}
+
+/// Waits for the commits of all parts of a bulk change. Accessed only on the event loop.
+private final class CommitTally: @unchecked Sendable {
+    let startedAt: Timestamp
+    let terms: [LedgerID: Term]
+    private var pendingCommits = 0
+    private var isCommitted = true
+    private var done: ((Bool) -> Void)?
+
+    init(startedAt: Timestamp, terms: [LedgerID: Term]) {
+        self.startedAt = startedAt
+        self.terms = terms
+    }
+
+    func awaitCommit(of request: UInt64, on queue: isolated OwnedQueue) {
+        pendingCommits += 1
+        queue.whenCommitted(request) { self.recordCommit($0) }
+    }
+
+    /// Calls `done` once no commit is pending, with whether all commits succeeded.
+    func whenSettled(_ done: @escaping (Bool) -> Void) {
+        self.done = done
+        finishIfDone()
+    }
+
+    private func recordCommit(_ isCommitted: Bool) {
+        pendingCommits -= 1
+        if !isCommitted { self.isCommitted = false }
+        finishIfDone()
+    }
+
+    private func finishIfDone() {
+        guard pendingCommits == 0, let done else { return }
+        self.done = nil
+        done(isCommitted)
+    }
+}
+
+extension CancelAllReply {
+    fileprivate mutating func count(_ decision: CancelDecision) {
+        switch decision {
+        case .cancelled: cancelled += 1
+        case .requested: requested += 1
+        case .finished, .unknown: break
+        }
+    }
+}
+
+extension Limits {
+    /// The number of tasks cancelled in one step. Cancelling a task takes about as long as scanning 100.
+    fileprivate static let cancelledPerStep = 100
+    /// How long one request may keep cancelling. The caller waits for this time plus the commits.
+    fileprivate static let bulkCancelTimeLimit = Duration.seconds(2)
+}

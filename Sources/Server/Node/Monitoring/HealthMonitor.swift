@@ -1,0 +1,138 @@
+import ApusJournal
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Collects the health warnings of all of a node's components, and logs when a kind of warning starts or clears.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class HealthMonitor: @unchecked Sendable {
+    private let node: NodeContext
+    /// The kinds of warnings that are currently logged as active.
+    private var loggedKinds: Set<HealthWarning.Kind> = []  // Bound: one entry per kind.
+    private var nextCheck: Instant?
+    /// Warnings injected by the test that checks that every kind reaches operators. The simulator cannot trigger all
+    /// kinds.
+    var injectedWarnings: [HealthWarning] = []
+
+    init(_ node: NodeContext) { self.node = node }
+
+    /// Returns the current warnings.
+    func warnings(on queue: isolated OwnedQueue) -> [HealthWarning] {
+        warningTextsByKind(on: queue).flatMap { kind, texts in texts.compactMap(\.self).map { HealthWarning(kind: kind, text: $0) }
+        }
+            + injectedWarnings
+    }
+
+    /// Returns the current warning texts of each kind. Nil texts are ignored.
+    func warningTextsByKind(on queue: isolated OwnedQueue) -> [(HealthWarning.Kind, [String?])] {
+        let actors = node.components
+        let results = (full: node.results.warnings, short: node.results.replicationWarnings())
+        let registry = actors.registry.onLoop { $0.isConnected == false ? $0.problem ?? "no response" : nil }
+        let workers = node.workerPresence.snapshots(at: node.now)
+        return [
+            (.notReady, [queue.isDraining ? nil : queue.notReadyReason]), (.closedLedger, node.replicas.warnings),
+            (.rejectedReplica, queue.replication.rejectionWarnings), (.fullTable, TableReport(of: queue).warnings(for: node.name)),
+            (.missedSchedule, node.schedules.warnings),
+            (.missingLink, node.linkWarnings), (.clusterKey, node.keyWarnings), (.fullResults, results.full),
+            (.underReplicatedResults, results.short),
+            (.workFiles, [node.platform.workFiles?.warning(for: node.name)]),
+            (
+                .certificate,
+                node.configuration.certificate?().warnings(for: node.name, at: node.scheduler.timestamp) ?? []
+            ),
+            (
+                .fullDisk,
+                [node.ledgerWriter.isFull ? "the disk is full, so new tasks are rejected; free up disk space" : nil]
+            ),
+            (.slowDisk, [slowDiskWarning]), (.wrongClock, [node.fence.clockSkew.warning(for: node.name)]),
+            (.unreadLog, [node.configuration.logLoss?().warning(for: node.name)]),
+            (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
+            (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)), (.sharedWorkerName, WorkerWarnings.sharedNameWarnings(for: workers)),
+            (.unservedType, unservedTypeWarnings(on: queue)), (.unservedQueue, [unservedQueuesWarning(on: queue)]),
+            (.unauthenticatedPeers, [unauthenticatedPeerWarning]),
+            (.expiringToken, expiringTokenWarnings(on: queue)), (.failedBackup, BackupHealth.all(on: queue).map(\.warning)),
+            (.repeatedErrors, node.ignored.warnings(at: node.now).map { "\(node.name): \($0)" }),
+        ]
+    }
+
+    /// Logs each kind of warning once when it starts and once when it clears. Called periodically.
+    func logChanges(on queue: isolated OwnedQueue) {
+        // Skip the first interval, because startup problems, such as not having joined yet, usually clear quickly.
+        guard let next = nextCheck else { return nextCheck = node.now + Limits.healthWarningInterval }
+        guard node.now >= next else { return }
+        nextCheck = node.now + Limits.healthWarningInterval
+        let present = warnings(on: queue)
+        let kinds = Set(present.map(\.kind))
+        for warning in present where !loggedKinds.contains(warning.kind) {
+            node.logger.warning("\(warning.text)", metadata: ["concern": "\(warning.kind.rawValue)"])
+        }
+        for kind in loggedKinds.subtracting(kinds).sorted(by: { $0.rawValue < $1.rawValue }) {
+            node.logger.notice("warning cleared", metadata: ["concern": "\(kind.rawValue)"])
+        }
+        loggedKinds = kinds
+    }
+
+    // MARK: Checks
+
+    /// A warning if disk syncs are slow. They delay every commit of this node, and of the ledgers that it replicates.
+    private var slowDiskWarning: String? {
+        let status = node.ledgerWriter.status
+        guard status.averageSyncTime > Limits.slowSync, let last = status.lastSync,
+            node.now - last < Limits.slowSyncMaxAge
+        else { return nil }
+        return
+            "disk syncs on \(node.name) take \(status.averageSyncTime.milliseconds)ms, which delays every task that it accepts; "
+            + "move its data directory (--data) to a faster or dedicated disk"
+    }
+
+    /// Returns a warning for each API token that expires soon. Short-lived tokens are omitted, because they are meant to
+    /// expire.
+    private func expiringTokenWarnings(on queue: isolated OwnedQueue) -> [String] {
+        let now = node.timestamp
+        return (queue.view?.settings.tokens ?? []).compactMap { token in
+            guard let end = token.expiresAt, now < end, end - now <= Limits.tokenExpiryWarningPeriod,
+                end - token.createdAt > Limits.tokenExpiryWarningPeriod
+            else { return nil }
+            return
+                "API token \(token.name) expires at \(end.rfc3339); give its clients a new token, then revoke the old one"
+        }
+    }
+
+    private var unauthenticatedPeerWarning: String? {
+        node.unauthenticatedPeers.recentActivity(at: node.now).map {
+            "\(node.name) \($0); restrict its peer port (--peer) to the nodes of this cluster"
+        }
+    }
+
+    /// Returns a warning if built-in tasks are waiting in queues that no node serves.
+    private func unservedQueuesWarning(on queue: isolated OwnedQueue) -> String? {
+        guard let served = node.queuesServedByNodes else { return nil }
+        let unserved = queue.owner.queuesWithReadyTasks(of: Set(node.components.slots.taskTypes)).subtracting(served).sorted()
+        guard let first = unserved.first else { return nil }
+        return
+            "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.count(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "
+            + "add the queue to a node's --queues, or start a node without --queues"
+    }
+
+    /// Returns a warning for each declared type that has ready tasks and whose first worker is overdue.
+    private func unservedTypeWarnings(on queue: isolated OwnedQueue) -> [String] {
+        let declared = node.components.workerRequests.onLoop { $0.types.all }.filter {
+            $0.isDeclared && !$0.isDeleted && node.timestamp - $0.at > Limits.firstWorkerGracePeriod
+        }
+        return declared.filter { queue.owner.mayHaveReadyTasks([$0.name]) }.prefix(Limits.typesPerWarning).map { type in
+            "no worker has served type \"\(type.name)\" since it was declared \(MessageText.duration(node.timestamp - type.at)) ago; "
+                + "start a worker for it, or cancel its tasks if the name is misspelled"
+        }
+    }
+}
+
+extension Limits {
+    /// The interval at which health warnings are logged. Shorter problems are not worth logging.
+    static let healthWarningInterval = Duration.seconds(10)
+    /// The mean sync time above which a disk is reported as slow.
+    fileprivate static let slowSync = Duration.milliseconds(200)
+    /// The age after which the last sync no longer indicates the disk's speed.
+    fileprivate static let slowSyncMaxAge = Duration.seconds(60)
+}

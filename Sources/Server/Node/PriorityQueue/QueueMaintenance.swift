@@ -1,0 +1,94 @@
+import ApusEventLoop
+import ApusMembership
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+
+/// Runs the periodic work of `OwnedQueue`, at a longer interval while the node is idle.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class QueueMaintenance: @unchecked Sendable {
+    private let node: NodeContext
+    private var timer: (any ScheduledAction)?
+    /// Whether the timer uses the longer interval because the node was idle when the timer was set.
+    private var isSlow = false
+    private var stableClock = StableWallClock()
+    /// The load that was last passed to gossip.
+    private var publishedLoad: LoadDigest?
+
+    init(_ node: NodeContext) { self.node = node }
+
+    /// The wall clock used for deleting data. It ignores recent forward jumps.
+    var wallClock: Timestamp { stableClock.timestamp(node.timestamp, boottime: node.scheduler.boottime) }
+
+    func stop() { timer?.cancel() }
+
+    /// Runs periodic work: maintains replicas, verifies doubtful leases, expires requests and data, and publishes the
+    /// load.
+    func run(on queue: isolated OwnedQueue) {
+        guard !queue.isStopped else { return }
+        if let view = queue.view {
+            let isLinked: (NodeName) -> Bool = { self.node.links.isLinked($0) }
+            let replicas = queue.placement.candidates(in: view)
+            queue.owner.performMaintenance(
+                candidates: replicas.alive, suspects: replicas.suspect, successors: queue.placement.successors,
+                // A draining node hands over to a backup replica, so it needs one even with a replica count of 1.
+                copies: max(Int(view.settings.copies), queue.isDraining ? 2 : 1), at: node.now, isLinked: isLinked,
+                roundTripAllowance: { self.node.links.roundTripTimes.allowance(to: $0) }, into: &queue.effects)
+            queue.demoteDeposedLedgers()
+            queue.reportClosedLedgers(view)
+            for (holder, attempts) in queue.owner.unverifiedLeasesByHolder() { queue.thieves.verifyLeases(attempts, of: holder, on: queue) }
+        }
+        node.health.logChanges(on: queue)
+        queue.commits.failExpired(at: node.now)
+        queue.placement.endStartupIfReplicated(on: queue)
+        let wallClock = wallClock
+        queue.owner.evictExcessDeadLetters(wallClock: wallClock)
+        queue.owner.sampleDrainRate(at: node.now)
+        queue.owner.evictExpiredOutcomes(wallClock: wallClock)
+        let canReachAllOwners =
+            queue.isAuthoritative
+            && queue.view?.ledgers.allSatisfy { $0.primary.name == node.name || node.links.isLinked($0.primary.name) } == true
+        queue.owner.expireAbandonedSignals(areAllOwnersReachable: canReachAllOwners, at: node.now, timestamp: node.timestamp)
+        publishLoad(on: queue)
+        queue.scheduleTurn()
+        setTimer(on: queue)
+    }
+
+    /// Switches to the short maintenance interval if the node is no longer idle.
+    func speedUp(on queue: isolated OwnedQueue) { if isSlow, !isIdle(queue) { setTimer(on: queue) } }
+
+    private func setTimer(on queue: isolated OwnedQueue) {
+        timer?.cancel()
+        isSlow = isIdle(queue)
+        timer = node.scheduler.schedule(
+            after: isSlow ? Limits.idleMaintenanceInterval : Limits.maintenanceInterval
+        ) { [self] in
+            queue.onLoop { self.run(on: $0) }
+        }
+    }
+
+    /// Returns whether no work is in progress on this node. Any event that changes this triggers a turn.
+    private func isIdle(_ queue: isolated OwnedQueue) -> Bool {
+        queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining && queue.owner.isIdle { node.links.isLinked($0) }
+            && !node.components.slots.onLoop { $0.isBusy }
+            && !queue.owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)
+    }
+
+    func publishLoad(on queue: isolated OwnedQueue) {
+        let load = queue.load()
+        guard load != publishedLoad else { return }
+        publishedLoad = load
+        node.components.membership.onLoop { $0.handle(.loadChanged(load)) }
+    }
+
+    /// Makes the next `publishLoad` pass the load to gossip even if the load is unchanged.
+    func invalidatePublishedLoad() { publishedLoad = nil }
+}
+
+extension Limits {
+    /// The interval at which replicas, doubtful leases and the published load are maintained.
+    static let maintenanceInterval = Duration.milliseconds(100)
+    /// The maintenance interval while the node is idle.
+    static let idleMaintenanceInterval = Duration.milliseconds(500)
+}

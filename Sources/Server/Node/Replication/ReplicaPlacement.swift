@@ -1,0 +1,120 @@
+import ApusMembership
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+
+/// Determines which members can hold replicas of this node's ledgers, and whether a ledger has enough replicas.
+///
+/// - A ledger with fewer than `minCopies` replicas accepts no tasks.
+/// - After a start, the node is not ready and holds its responses until its ledger has the replicas that its peers can
+///   provide. This does not apply later, because the loss of one node would otherwise make the remaining nodes unready.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class ReplicaPlacement: @unchecked Sendable {
+    /// The members that can hold replicas, for one view number and membership version.
+    struct Candidates {
+        fileprivate var view: UInt64
+        fileprivate var version: UInt64
+        var alive: [StoreHolder]
+        var suspect: [StoreHolder]
+    }
+
+    private let node: NodeContext
+    private var cached: Candidates?
+    /// The successor that the view assigns to each ledger of a departed node.
+    private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: one entry per ledger of the view.
+    /// The time until which submissions wait for the first replicas of this node's ledger. Nil once the wait is over.
+    private var startupDeadline: Instant?
+
+    init(_ node: NodeContext) { self.node = node }
+
+    func start() { startupDeadline = node.now + Limits.startupReplicationWindow }
+
+    func install(_ view: View) {
+        successors = Dictionary(uniqueKeysWithValues: view.successions.map { ($0.ledger, $0.successor) })
+    }
+
+    // MARK: Candidates
+
+    /// Returns the live and the suspect members that can hold a replica, each ordered by fewest replicas held.
+    func candidates(in view: View) -> Candidates {
+        let (members, version) = node.components.membership.onLoop { ($0.members, $0.version) }
+        if let cached, cached.view == view.number, cached.version == version { return cached }
+        var copies: [NodeName: Int] = [:]
+        for ledger in view.ledgers { for replica in ledger.replicas { copies[replica.name, default: 0] += 1 } }
+        func holders(_ state: MemberState) -> [StoreHolder] {
+            view.members.filter { member in
+                members.contains { $0.id == member.id && $0.state == state && !$0.load.isDraining }
+            }.map(\.replica).sorted { (copies[$0.name, default: 0], $0.name) < (copies[$1.name, default: 0], $1.name) }
+        }
+        let found = Candidates(
+            view: view.number, version: version, alive: holders(.alive), suspect: holders(.suspect))
+        cached = found
+        return found
+    }
+
+    func invalidateCandidates() { cached = nil }
+
+    // MARK: Minimum replicas
+
+    func hasMinimumReplicas(_ ledger: LedgerID?, on queue: isolated OwnedQueue) -> Bool {
+        node.configuration.minCopies <= 1
+            || ledger.map { queue.owner.holders(of: $0).count >= node.configuration.minCopies } ?? true
+    }
+
+
+
+
+    func awaitsFirstReplicas(on queue: isolated OwnedQueue) -> Bool {
+        guard let deadline = startupDeadline, node.now < deadline, let view = queue.view, queue.owner.home != nil else { return false }
+        // Gossip knows a peer before a view lists it.
+        let available = node.components.membership.onLoop { $0.members }.count {
+            $0.state == .alive && !$0.load.isDraining
+        }
+        return queue.owner.holders().count < min(Int(view.settings.copies), available)
+    }
+
+    func endStartupIfReplicated(on queue: isolated OwnedQueue) {
+        guard let deadline = startupDeadline, let view = queue.view else { return }
+        if deadline <= node.now || queue.owner.holders().count >= Int(view.settings.copies) { startupDeadline = nil }
+    }
+
+    /// Waits for the commit of a submission, like `whenCommitted`. `done` receives false if the tasks ended up with
+    /// fewer than `minCopies` replicas.
+    func whenReplicated(_ request: UInt64, in ledger: LedgerID?, on queue: isolated OwnedQueue, _ done: @escaping (Bool) -> Void) {
+        guard startupDeadline != nil || node.configuration.minCopies > 1 else { return queue.whenCommitted(request, done) }
+        queue.whenCommitted(request) { [self] isCommitted in
+            guard isCommitted else { return done(false) }
+            respondWhenReplicated(
+                HeldResponse(ledger: ledger, deadline: node.now + Limits.startupResponseDelay, done: done), on: queue)
+        }
+    }
+
+    /// A submission response that is held until the ledger has its first replicas.
+    ///
+    /// `@unchecked`: accessed only on the event loop.
+    private struct HeldResponse: @unchecked Sendable {
+        let ledger: LedgerID?
+        let deadline: Instant
+        let done: (Bool) -> Void
+    }
+
+    private func respondWhenReplicated(_ held: HeldResponse, on queue: isolated OwnedQueue) {
+        guard held.ledger == queue.owner.home, awaitsFirstReplicas(on: queue), node.now < held.deadline, !queue.isStopped else {
+            return held.done(hasMinimumReplicas(held.ledger, on: queue))
+        }
+        _ = node.scheduler.schedule(after: Limits.ownerRetryDelay) { [self] in queue.onLoop { self.respondWhenReplicated(held, on: $0) }
+        }
+    }
+
+
+
+}
+
+extension Limits {
+    /// How long after its start a node waits for the first replicas of its ledger.
+    static let startupReplicationWindow = Duration.seconds(30)
+    /// The maximum delay of one response during the startup window. It is shorter than the timeout of a node that
+    /// forwards a submission.
+    static let startupResponseDelay = Duration.milliseconds(1500)
+}

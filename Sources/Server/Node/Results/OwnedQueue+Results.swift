@@ -1,0 +1,38 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Determines where the large results of owned tasks are stored, and which of them are still needed.
+extension OwnedQueue {
+    /// The members that can store large results. Nil if this node has no view.
+    var resultHolders: ResultHolders? {
+        view.map { view in
+            let members = placement.candidates(in: view)
+            return ResultHolders(alive: members.alive.sorted(), suspect: members.suspect.sorted())
+        }
+    }
+
+    var desiredReplicaCount: Int { max(1, Int(view?.settings.copies ?? 1)) }
+
+    /// The nodes that may store a new large result, and the number of replicas that it needs.
+    var resultPlacement: (alive: [StoreHolder], copies: Int) {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        let alive = resultHolders?.alive ?? []
+        // If no node qualifies, storing the result locally is better than not storing it.
+        return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
+    }
+
+    /// Returns whether `holder` must keep each result, according to the tasks that this node owns.
+    func resultNeeds(of ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
+        guard isAuthoritative else { return ids.map { _ in .needed } }
+        let repairing = node.results.repairing
+        return ids.map { repairing.contains($0) ? .needed : owner.resultNeed(of: $0, by: holder) }
+    }
+
+    var repairStatus: RepairStatus {
+        RepairStatus(
+            underReplicated: UInt64(node.results.countUnderReplicated()),
+            isReady: notReadyReason == nil && node.isStartupWaitOver)
+    }
+}
