@@ -282,7 +282,9 @@ extension NodeCore {
     /// The current size of each collection that grows and shrinks with the workload, by name.
     package var collectionSizes: [String: Int] {
         let queue = context.components.queue.onLoop { queue in
-            Dictionary(TableReport(of: queue).tables.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }).merging(
+            Dictionary(
+                TableReport(of: queue).tables.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }
+            ).merging(
                 [
                     "tasks": queue.owner.ownedLedgers.reduce(0) {
                         $0 + (queue.owner.servedLedger($1)?.copy.state.tasks.count ?? 0)

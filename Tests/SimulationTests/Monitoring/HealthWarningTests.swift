@@ -89,7 +89,9 @@ import Testing
             return all.first { $0.name == "apus_warnings" }?.series.first { $0.labels.first?.value == kind.rawValue }?
                 .value
         }
-        let checkedKinds = node.inspect { $0.context.components.queue.onLoop { $0.node.health.warningTextsByKind(on: $0).map(\.0) } }
+        let checkedKinds = node.inspect {
+            $0.context.components.queue.onLoop { $0.node.health.warningTextsByKind(on: $0).map(\.0) }
+        }
         #expect(checkedKinds?.contains(kind) == true, "nothing looks for it")
 
         let injected = HealthWarning(kind: kind, text: "something is wrong: do this")

@@ -26,7 +26,9 @@ struct BackupHealth: Sendable {
             let age = queue.node.timestamp - (outcomes?.lastSuccess ?? schedule.createdAt)
             return BackupHealth(
                 schedule: schedule.name, outcomes: outcomes, age: max(age, .zero),
-                lastFailure: outcomes.flatMap { $0.failures > 0 ? queue.owner.task($0.lastTask).map(failureReason)  : nil })
+                lastFailure: outcomes.flatMap {
+                    $0.failures > 0 ? queue.owner.task($0.lastTask).map(failureReason) : nil
+                })
         }
     }
 
@@ -46,7 +48,6 @@ struct BackupHealth: Sendable {
             + "`apus retry \(outcomes.lastTask)` or wait for the next backup"
     }
 }
-
 
 extension [BackupHealth] {
     var metrics: [Metric] {
@@ -76,4 +77,3 @@ extension ScheduleSettings {
     // Dropped: the schedule's report shows the error if its task cannot be decoded.
     var makesBackups: Bool { (try? TaskSpec(encoded: task))?.type == TaskSpec.backupType }
 }
-

@@ -49,6 +49,8 @@ extension OwnedQueue {
         guard task.status != .completed else { return }
         node.logger.error(
             "a scheduled backup failed",
-            metadata: ["schedule": "\(name)", "task": "\(task.id)", "reason": "\(BackupHealth.failureReason(of: task))"])
+            metadata: [
+                "schedule": "\(name)", "task": "\(task.id)", "reason": "\(BackupHealth.failureReason(of: task))",
+            ])
     }
 }

@@ -42,7 +42,7 @@ extension Call {
     /// Replies once the receiving node has installed the view with this number, or a later view.
     static var awaitView: Call<UInt64, Void> {
         .init(.installed, from: .members, .number, .none, deferredIn: \.views) { views, number, _, reply in
-            views.whenInstalled(number) { reply(()) }
+            views.propagation.whenInstalled(number) { reply(()) }
         }
     }
 

@@ -9,14 +9,11 @@ extension ViewDriver {
         if isDataOutdated(in: view) { return stopWithOutdatedData() }
         let previous = lastInstalled
         lastInstalled = view
-        installedAt = node.now
+        absence.recordInstallation(at: node.now)
         node.settings = view.settings
         node.authenticator.install(view)
-        evidence.removeAll()
-        positions.removeAll()
-        positionSurvey = PositionSurvey()
-        lastPlan = nil
-        salt = random.next()
+        positionSurvey.resetForNewView()
+        planning = PlanningState(salt: random.next())
         node.logger.info(
             "applied a new cluster configuration",
             metadata: [
@@ -49,11 +46,11 @@ extension ViewDriver {
             rejoinWithNewGeneration()
         }
         checkForReplacement()
-        handleTieBreakerEvent(.installed(view, isVoter: agreement.isVoter))
+        tieBreaker.handle(.installed(view, isVoter: agreement.isVoter))
         finishForcedRecovery(with: view)
-        recordDepartures(in: view, after: previous)
+        propagation.recordDepartures(in: view, after: previous)
         resolvePendingChanges(with: view)
-        notifyViewWaiters(view)
+        propagation.notifyWaiters(view)
         replan()
     }
 
@@ -112,7 +109,7 @@ extension ViewDriver {
             "rejoining the cluster as a new instance (generation) of this node",
             metadata: ["generation": "\(generation)"])
         node.identity = identity
-        epoch += 1
+        recordWriter.startNewEpoch()
         agreement = ViewAgreement(
             myself: Member(id: identity, profile: node.profile), record: newest, installed: agreement.installed,
             settings: Self.settings(node.configuration), seed: random.next())

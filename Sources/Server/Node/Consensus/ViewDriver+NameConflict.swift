@@ -33,7 +33,8 @@ extension ViewDriver {
             case _ where self.replacement?.id != replacement.id:
                 // A newer view has arrived, so the replacement may have restarted.
                 checkForReplacement()
-            case .failure(let error) where error != .unreachable(.connectionRefused) && isInStartupGracePeriod:
+            case .failure(let error)
+            where error != .unreachable(.connectionRefused) && absence.isInGracePeriod(at: node.now):
                 // A packet may have been lost. If the replacement is dead, the majority will choose a view without it.
                 _ = node.scheduler.schedule(after: Limits.viewTick) { self.checkForReplacement() }
             case .success, .failure:
@@ -60,11 +61,6 @@ extension ViewDriver {
             "\(node.name) was replaced by a newer node\(location) with the same name and a different data directory; "
                 + "stop that node first, or start this one with its own --name and data directory")
     }
-}
-
-extension ViewDriver {
-    /// Whether this process started, or last installed a view, only recently.
-    private var isInStartupGracePeriod: Bool { node.now - max(startedAt, installedAt) < Limits.coldStartTimeout }
 }
 
 extension Limits {

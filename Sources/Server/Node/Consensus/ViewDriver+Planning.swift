@@ -4,60 +4,6 @@ import ApusPrimitives
 import ApusViews
 import ApusWire
 
-/// Tracks the requests for replica log positions that precede a failover, and the deadline for the responses.
-struct PositionSurvey {
-    struct Item: Hashable {
-        var ledger: LedgerID
-        var replica: StoreHolder
-    }
-
-    private var requested: Set<Item> = []  // Bound: one entry per replica of the view's ledgers.
-    /// The deadline for the responses, or nil if none is awaited.
-    private(set) var due: Instant?
-
-    /// Returns the items of `wanted` that have not been requested yet, and sets the deadline if there are any. Each
-    /// replica is queried once per view; a late response still counts.
-    mutating func startRequests(_ wanted: [Item], until due: Instant) -> [Item] {
-        let new = wanted.filter { !requested.contains($0) }
-        guard !new.isEmpty else { return [] }
-        requested.formUnion(new)
-        self.due = due
-        return new
-    }
-
-    func isOver(at now: Instant) -> Bool { due.map { now >= $0 } ?? false }
-    mutating func end() { due = nil }
-}
-
-/// The inputs of the latest plan for the next view. The plan is unchanged as long as its inputs are.
-struct PlanInputs: Equatable {
-    /// Version numbers of the sources of `observed`. While they are unchanged, `observed` does not need to be rebuilt.
-    struct Basis: Equatable {
-        var epoch: Int
-        var view: UInt64
-        var isConfirmed: Bool
-        var isDraining: Bool
-        var members: UInt64
-        var links: UInt64
-        /// The number of evidence items, which only grows until the next view.
-        var evidence: Int
-        var positions: Int
-        var overriding: UInt64
-        var tieMark: UInt64?
-        var isTieMarkLost: Bool
-        var treatsAbsentAsGone: Bool
-        var successions: SuccessionSupport
-
-        func hasSameRole(as other: Basis) -> Bool {
-            (epoch, view, isConfirmed, isDraining)
-                == (other.epoch, other.view, other.isConfirmed, other.isDraining)
-        }
-    }
-
-    var basis: Basis
-    var observed: Observations
-}
-
 /// Plans the next view.
 extension ViewDriver {
     func handleMembershipChange() {
@@ -95,9 +41,7 @@ extension ViewDriver {
 
     /// Records evidence about the current view. Evidence is discarded when the view changes.
     func handleEvidence(_ new: ViewChangeRequest) {
-        guard !evidence.contains(new), evidence.count < Limits.evidence else { return }
-        evidence.append(new)
-        replan()
+        if planning.add(new) { replan() }
     }
 
     /// Returns everything that this node has observed about the view, as input for the planner.
@@ -122,34 +66,23 @@ extension ViewDriver {
                 observed.nodes.append(ObservedNode(id: member.id, profile: member.profile, condition: .gone))
             }
         }
-        for item in evidence {
-            switch item {
-            case .promoteLearner(let request): observed.promotions.append(request)
-            case .promotionFailed(let request): observed.failedPromotions.append(request)
-            case .unreachable(let report): observed.unreachableBackups.append(report)
-            case .drained(let ledger): observed.drainedLedgers.append(ledger)
-            case .change(let change): observed.changes.append(change)
-            case .shardsShipped(let shipped): observed.shippedShards.append(shipped)
-            }
-        }
-        observed.positions = positions
-        observed.tieMarker = tieBreaker.availableMarker(at: node.now)
-        observed.isTieMarkerLost = tieBreaker.isMarkerLost
-        observed.successions = successionSupport(in: view)
+        planning.addEvidence(to: &observed)
+        observed.positions = positionSurvey.positions
+        observed.tieMarker = tieBreaker.marker.available
+        observed.isTieMarkerLost = tieBreaker.marker.isLost
+        observed.successions = node.fence.successionSupport(in: view)
         observed.spareLedgers = node.configuration.spareLedgers
         return observed
     }
 
-    /// Whether a member that gossip has never reported counts as gone. After a cold start, members get longer to
-    /// appear.
+    /// Whether a member that gossip has never reported counts as gone.
     private var mayTreatAbsentAsGone: Bool {
-        guard agreement.coldStartUntil == nil, node.now - installedAt > Limits.absentMemberTimeout else { return false }
-        return !wasCold || node.now - startedAt > Limits.coldStartTimeout
+        agreement.coldStartUntil == nil && absence.treatsAbsentAsGone(at: node.now)
     }
 
     /// Returns whether the member's draining flag has changed since the last plan.
     func hasDrainStateChanged(of name: NodeName) -> Bool {
-        guard let known = lastPlan?.observed.nodes.first(where: { $0.id.name == name }),
+        guard let known = planning.lastPlan?.observed.nodes.first(where: { $0.id.name == name }),
             let record = node.components.membership.onLoop({ $0.members }).first(where: { $0.id.name == name })
         else { return false }
         return known.isDraining != record.load.isDraining
@@ -160,12 +93,10 @@ extension ViewDriver {
     func replan() {
         guard !isStopped, let view = agreement.installed, agreement.isVoter else { return }
         let basis = planBasis(for: view)
-        guard lastPlan?.basis != basis else { return }
+        guard planning.lastPlan?.basis != basis else { return }
         let observed = observations(view)
-        if let lastPlan, lastPlan.observed == observed, lastPlan.basis.hasSameRole(as: basis) {
-            self.lastPlan?.basis = basis
-            return
-        }
+        let inputs = PlanInputs(basis: basis, observed: observed)
+        if planning.reusePlan(for: inputs) { return }
         // A draining node never forces a view. If the other nodes return after it leaves, they should continue from the
         // last shared view.
         let isForced =
@@ -180,18 +111,15 @@ extension ViewDriver {
         else {
             // Withdraw the earlier plan, which was made with fewer nodes present and could pass over the replica with
             // the longest log.
-            if lastPlan != nil {
-                lastPlan = nil
-                handle(.desired(nil))
-            }
+            if planning.withdrawPlan() { handle(.desired(nil)) }
             return
         }
-        lastPlan = PlanInputs(basis: basis, observed: observed)
+        planning.recordPlan(for: inputs)
         let isOverriding = agreement.numberToOutbid > view.number
         handle(
             .desired(
                 isForced
-                    ? ViewPlanner.forcedView(after: view, observed, salt: salt)
+                    ? ViewPlanner.forcedView(after: view, observed, salt: planning.salt)
                     : isOverriding
                         ? ViewPlanner.outbiddingView(agreement.numberToOutbid, after: view, observed)
                         : ViewPlanner.next(after: view, observed)))
@@ -199,30 +127,25 @@ extension ViewDriver {
 
     private func planBasis(for view: View) -> PlanInputs.Basis {
         PlanInputs.Basis(
-            epoch: epoch, view: view.number, isConfirmed: agreement.isConfirmed,
+            epoch: recordWriter.epoch, view: view.number, isConfirmed: agreement.isConfirmed,
             isDraining: node.components.queue.onLoop { $0.isDraining },
             members: node.components.membership.onLoop { $0.version }, links: node.links.changeCount,
-            evidence: evidence.count, positions: positionUpdates, overriding: agreement.numberToOutbid,
-            tieMark: tieBreaker.availableMarker(at: node.now),
-            isTieMarkLost: tieBreaker.isMarkerLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
-            successions: successionSupport(in: view))
-    }
-
-    private func successionSupport(in view: View) -> SuccessionSupport {
-        node.fence.successionSupport(in: view)
+            evidence: planning.evidenceCount, positions: positionSurvey.updateCount,
+            overriding: agreement.numberToOutbid,
+            tieMark: tieBreaker.marker.available,
+            isTieMarkLost: tieBreaker.marker.isLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
+            successions: node.fence.successionSupport(in: view))
     }
 
     /// Requests any missing log positions. Returns true once all are known or the requests have timed out.
     func ensurePositions(of wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration) -> Bool {
-        let missing = wanted.map { PositionSurvey.Item(ledger: $0.ledger, replica: $0.replica) }.filter { item in
-            !positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
+        let missing = wanted.map { PositionSurvey.Item(ledger: $0.ledger, replica: $0.replica) }.filter {
+            !positionSurvey.hasPosition(of: $0)
         }
         requestPositions(
             positionSurvey.startRequests(missing, until: node.now + timeout + node.links.roundTripTimes.longest),
             within: timeout)
-        let isKnown = missing.allSatisfy { item in
-            positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
-        }
+        let isKnown = missing.allSatisfy { positionSurvey.hasPosition(of: $0) }
         if isKnown || positionSurvey.isOver(at: node.now) { positionSurvey.end() }
         setTimer()
         return positionSurvey.due == nil
@@ -232,7 +155,7 @@ extension ViewDriver {
         for name in Set(items.map(\.replica.name)).sorted() {
             let ledgers = items.filter { $0.replica.name == name }.map(\.ledger)
             if name == node.name {
-                recordPositions(node.replicas.positions(of: ledgers))
+                positionSurvey.record(node.replicas.positions(of: ledgers))
             } else if let id = node.links.peers[name] {
                 node.rpc.call(.replicaPositions, ledgers, at: id, within: timeout) { [self] result in
                     guard
@@ -243,7 +166,7 @@ extension ViewDriver {
                     else {
                         return
                     }
-                    recordPositions(positions)
+                    positionSurvey.record(positions)
                     replan()
                     continueForcedRecovery()
                 }
@@ -251,13 +174,6 @@ extension ViewDriver {
         }
     }
 
-    private func recordPositions(_ new: [ReplicaPosition]) {
-        positionUpdates += 1
-        for position in new {
-            positions.removeAll { $0.ledger == position.ledger && $0.replica == position.replica }
-            positions.append(position)
-        }
-    }
 }
 
 extension MemberRecord {
@@ -270,6 +186,4 @@ extension Limits {
     static let positionSurveyTimeout = Duration.milliseconds(100)
     /// The timeout for log positions when nodes have just started and their disks are busy.
     static let coldPositionSurveyTimeout = Duration.seconds(2)
-    /// How long a member of the view may stay unknown to gossip before it counts as gone.
-    static let absentMemberTimeout = Duration.seconds(10)
 }

@@ -93,7 +93,7 @@ extension ViewDriver {
         let deadline = node.now + Limits.forcedRecoveryTimeout
         forcedRecovery = ForcedRecovery(
             view: view.number, isGivingUp: givingUp, deadline: deadline, completion: completion)
-        positionSurvey = PositionSurvey()
+        positionSurvey.resetRequests()
         _ = node.scheduler.schedule(after: Limits.forcedRecoveryTimeout) { [self] in
             guard forcedRecovery?.deadline == deadline else { return }
             finishForcedRecovery(.failure(.failed("the recovery timed out; try again")))
@@ -124,7 +124,7 @@ extension ViewDriver {
         let observed = observations(view)
         let wanted = ViewPlanner.replicasToQueryBeforeForcing(view, observed)
         guard ensurePositions(of: wanted, timeout: Limits.coldPositionSurveyTimeout) else { return }
-        guard let forced = ViewPlanner.recoveryView(after: view, observations(view), salt: salt) else {
+        guard let forced = ViewPlanner.recoveryView(after: view, observations(view), salt: planning.salt) else {
             return finishForcedRecovery(.failure(.failed("no live node is available to recover the cluster")))
         }
         self.forcedRecovery?.number = forced.number

@@ -11,13 +11,6 @@ struct PendingChange {
     var completion: @Sendable (SettingsOutcome) -> Void
 }
 
-/// A caller that waits until this node has installed a given view.
-struct ViewWaiter {
-    var number: UInt64
-    var deadline: Instant
-    var completion: @Sendable () -> Void
-}
-
 /// Changes the cluster settings. The node that receives a change sends it to the voters as evidence, and repeats it
 /// until it installs a view that records the change. `NodeSettingsService.changeSettings` then waits for the other
 /// nodes to install that view.
@@ -82,43 +75,6 @@ extension ViewDriver {
         }
     }
 
-    // MARK: Propagation
-
-    /// Calls `completion` once a view with at least this number is installed. A waiter that is not satisfied soon is
-    /// dropped without a call, so the caller must retry.
-    func whenInstalled(_ number: UInt64, _ completion: @escaping @Sendable () -> Void) {
-        if let view, view.number >= number { return completion() }
-        guard viewWaiters.count < Limits.awaitedViews else { return }
-        viewWaiters.append(
-            ViewWaiter(number: number, deadline: node.now + Limits.changeInterval, completion: completion))
-    }
-
-    func notifyViewWaiters(_ view: View) {
-        let due = viewWaiters.filter { $0.number <= view.number }
-        viewWaiters.removeAll { $0.number <= view.number || $0.deadline < node.now }
-        for waiter in due { waiter.completion() }
-    }
-
-    /// Records the members that the view removed, because they may act on an earlier view until their permits expire.
-    func recordDepartures(in view: View, after previous: View?) {
-        let now = node.now
-        if previous.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
-        former = former.filter { now - $0.value < Limits.fencingDelay && view.member($0.key) == nil }
-        for member in previous?.members ?? [] where view.member(member.id.name) == nil {
-            former[member.id.name] = now
-        }
-    }
-
-    /// Returns whether `informed` includes every node that may still act on an earlier view, and whether it includes a
-    /// majority of the voters.
-    func propagation(of view: View, _ informed: Set<NodeName>) -> (isEverybodyInformed: Bool, isMajorityInformed: Bool)
-    {
-        let all = Set(view.members.map(\.id.name)).union(former.keys)
-        let voters = view.voters.count { informed.contains($0.name) }
-        let isAnybodyUnknown = node.now - lastViewGapAt < Limits.fencingDelay
-        return (all.isSubset(of: informed) && !isAnybodyUnknown, voters >= view.majority)
-    }
-
     func failPendingChanges() {
         for id in pendingChanges.keys.sorted() {
             pendingChanges.removeValue(forKey: id)?.completion(.unconfirmed("\(node.name) is shutting down"))
@@ -133,6 +89,4 @@ extension Limits {
     static let settingsChangeTimeout = Duration.seconds(8)
     /// The interval at which a pending settings change is resent to the voters.
     static let changeInterval = Duration.milliseconds(250)
-    /// The maximum number of requests that wait for a view.
-    static let awaitedViews = 256
 }

@@ -3,15 +3,13 @@ import ApusMembership
 import ApusPrimitives
 import ApusViews
 import ApusWire
-import Glibc
 
 /// Drives the `ViewAgreement` state machine, which chooses the view that defines the cluster's members and primaries
 /// (rule R1).
 ///
-/// The extensions plan the next view (`+Planning`), install views in the other components (`+Installation`), break ties
-/// between two voters through the registry (`+TieBreaker`), force a view for an operator (`+Recovery`) and change
-/// settings (`+Settings`). The driver also bootstraps a cluster if the registry or the seed list selects this node, and
-/// rejoins under a new generation after this node is removed.
+/// The extensions plan the next view (`+Planning`), install views in the other components (`+Installation`), force a view
+/// for an operator (`+Recovery`) and change settings (`+Settings`). The driver also bootstraps a cluster if the registry
+/// or the seed list selects this node, and rejoins under a new generation after this node is removed.
 ///
 /// The planner runs when one of its inputs changes. One alarm covers the deadlines of the state machines, and a slow
 /// periodic check catches missed events.
@@ -21,65 +19,40 @@ final class ViewDriver: @unchecked Sendable {
     let node: NodeContext
 
     var agreement: ViewAgreement
-    var tieBreaker: TieBreaker
-    /// The number of the last view for which a lost tiebreak was logged.
-    var lastLoggedLostClaim: UInt64?
-    var isStopped = false
+    let tieBreaker: RegistryTieBreaker
+    let recordWriter: VoterRecordWriter
+    private(set) var isStopped = false
     var random: SeededGenerator
 
     private let alarm: Alarm<Instant>
     private var nextCheck = Instant.zero
 
-    /// The evidence received about the installed view.
-    var evidence: [ViewChangeRequest] = []
-    var positions: [ReplicaPosition] = []
-    /// The number of updates to `positions`.
-    var positionUpdates = 0
+    var planning: PlanningState
     var positionSurvey = PositionSurvey()
-    /// The inputs of the latest plan.
-    var lastPlan: PlanInputs?
-    /// A random value that distinguishes the views that this process forces.
-    var salt: UInt64
+    var absence: AbsencePolicy
+    let propagation: ViewPropagation
 
-    /// The time at which the view was installed or the process started. A member that stays unknown to gossip for long
-    /// after this time counts as gone.
-    var installedAt: Instant
-    let startedAt: Instant
-    /// Whether the whole cluster was down when this process started.
-    var wasCold = false
     var lastInstalled: View?
     var isRejoining = false
     /// Whether a probe of the node that holds this node's name is in flight.
     var isProbingReplacement = false
-    /// Incremented whenever `agreement` is replaced, so that disk completions for an earlier instance are ignored.
-    var epoch = 0
-    var isRegistryConnected = false
-    /// The ticket of the latest voter record that was written or is being written.
-    private var newestTicket: UInt64 = 0
-    /// Whether the latest voter record could not be written because the disk is full.
-    private(set) var isDiskFull = false
     var forcedRecovery: ForcedRecovery?
     /// The settings changes that this node has proposed, by change ID.
     var pendingChanges: [UInt64: PendingChange] = [:]  // Bound: `Limits.pendingChanges`.
-    var viewWaiters: [ViewWaiter] = []
-    /// Recently removed members, with the time at which this node saw the removal.
-    var former: [NodeName: Instant] = [:]  // Bound: the members removed in the last few seconds.
     /// The last generation stored in the data directory before this start, and the generation of this start. Nil if the
     /// directory was new.
     let starts: (former: Generation, present: Generation)?
-    /// The last time at which this process may have missed views, and with them members that joined and left.
-    var lastViewGapAt: Instant
 
     init(_ node: NodeContext, record: VoterRecord, former: Generation?, seed: UInt64) {
         self.node = node
         alarm = Alarm(on: node.scheduler)
         starts = former.map { ($0, record.generation) }
         random = SeededGenerator(seed: seed)
-        startedAt = node.now
-        installedAt = startedAt
-        lastViewGapAt = startedAt
-        salt = random.next()
-        tieBreaker = TieBreaker(node.name, seed: random.next())
+        recordWriter = VoterRecordWriter(node)
+        absence = AbsencePolicy(startedAt: node.now)
+        propagation = ViewPropagation(node)
+        planning = PlanningState(salt: random.next())
+        tieBreaker = RegistryTieBreaker(node, seed: random.next())
         agreement = ViewAgreement(
             myself: Member(id: node.identity, profile: node.profile), record: record,
             settings: Self.settings(node.configuration), seed: random.next())
@@ -148,7 +121,7 @@ final class ViewDriver: @unchecked Sendable {
 
     func start() {
         if let view {
-            handleTieBreakerEvent(.installed(view, isVoter: agreement.isVoter))
+            tieBreaker.handle(.installed(view, isVoter: agreement.isVoter))
             // Register the cluster even before the view is confirmed, so that a node with an empty data directory does
             // not bootstrap a second cluster.
             node.components.registry.onLoop { $0.handleClusterJoined(view.cluster) }
@@ -160,6 +133,8 @@ final class ViewDriver: @unchecked Sendable {
 
     func stop() {
         isStopped = true
+        tieBreaker.stop()
+        recordWriter.stop()
         alarm.cancel()
         finishForcedRecovery(.failure(.stopped))
         failPendingChanges()
@@ -168,11 +143,11 @@ final class ViewDriver: @unchecked Sendable {
     private func tick() {
         guard !isStopped else { return }
         handle(.tick)
-        handleTieBreakerEvent(.tick)
+        tieBreaker.handle(.tick)
         let isCheckDue = node.now >= nextCheck
         if isCheckDue {
             nextCheck = node.now + Limits.viewTick
-            syncRegistryState()
+            tieBreaker.syncRegistryState()
             fetchMissedView()
             node.maintainClusterKeys()
         }
@@ -219,7 +194,7 @@ final class ViewDriver: @unchecked Sendable {
     private func perform(_ effect: ViewAgreement.Effect) {
         switch effect {
         case .persist(let record, let ticket):
-            persist(record, ticket)
+            recordWriter.write(record, ticket) { [self] in handle(.persisted(ticket: ticket)) }
         case .send(let message, let name, let address):
             send(message, to: name, at: address)
         case .install(let view):
@@ -234,45 +209,14 @@ final class ViewDriver: @unchecked Sendable {
             node.components.queue.onLoop { $0.handleReadinessChange() }
             replan()
         case .coldStartEnded:
-            wasCold = true
+            absence.recordColdStart()
             replan()
         case .claim(let number, let mark):
-            syncRegistryState()
-            handleTieBreakerEvent(.claim(number: number, marker: mark))
+            tieBreaker.syncRegistryState()
+            tieBreaker.handle(.claim(number: number, marker: mark))
         case .rejected(let rejection, let name):
             node.logger.warning(
                 "rejected a cluster configuration message", metadata: ["from": "\(name)", "reason": "\(rejection)"])
-        }
-    }
-
-    private func persist(_ record: VoterRecord, _ ticket: UInt64) {
-        newestTicket = ticket
-        node.platform.volume.replace(StoredNode.viewFile, with: record.fileBytes()) { [self, epoch] result in
-            if self.epoch == epoch { handlePersistResult(record, ticket, result) }
-        }
-    }
-
-    private func handlePersistResult(_ record: VoterRecord, _ ticket: UInt64, _ result: Result<Void, SystemError>) {
-        switch result {
-        case .success:
-            isDiskFull = false
-            handle(.persisted(ticket: ticket))
-        case .failure(let error) where error.code == ENOSPC || error.code == EDQUOT:
-            // The record exceeds the reserved space. The node keeps its current view and retries until space is
-            // available.
-            if !isDiskFull {
-                node.logger.error(
-                    "cannot save the new cluster configuration: the disk is full", metadata: ["error": "\(error)"])
-            }
-            isDiskFull = true
-            _ = node.scheduler.schedule(after: Limits.viewWriteRetryDelay) { [self, epoch] in
-                // A later record supersedes this one.
-                if self.epoch == epoch, !isStopped, newestTicket == ticket { persist(record, ticket) }
-            }
-        case .failure(let error):
-            // Without a durable record, the node can neither vote nor install views, so it must stop.
-            node.logger.critical("cannot write the cluster configuration to disk", metadata: ["error": "\(error)"])
-            node.components.node.requestStop("\(error)")
         }
     }
 
@@ -322,8 +266,4 @@ final class ViewDriver: @unchecked Sendable {
 extension Limits {
     /// The interval of the periodic check for missed events.
     static let viewTick = Duration.milliseconds(500)
-    /// The delay before a voter record is written again when the disk is full.
-    static let viewWriteRetryDelay = Duration.seconds(1)
-    /// The maximum number of evidence items for one view.
-    static let evidence = 4096
 }

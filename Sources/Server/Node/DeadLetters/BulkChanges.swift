@@ -2,7 +2,6 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-
 /// One request to retry or purge all matching dead letters. Runs in steps, and yields to the event loop between steps.
 ///
 /// `@unchecked`: accessed only on the event loop.
@@ -146,7 +145,8 @@ final class BulkCancellation {
     private func cancelFoundTasks(on queue: isolated OwnedQueue) {
         for id in found.prefix(Limits.cancelledPerStep) {
             let number = queue.commits.nextRequestNumber()
-            let decision = queue.owner.cancel(id, request: number, timestamp: queue.node.timestamp, into: &queue.effects)
+            let decision = queue.owner.cancel(
+                id, request: number, timestamp: queue.node.timestamp, into: &queue.effects)
             if decision == .cancelled || decision == .requested { tally.awaitCommit(of: number, on: queue) }
             result.count(decision)
         }

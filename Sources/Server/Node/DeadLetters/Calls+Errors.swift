@@ -30,4 +30,3 @@ extension Codec {
     static var stalledKeys: Codec<StalledKeys> { .init({ $0.writeStalledKeys($1) }, { try $0.readStalledKeys() }) }
     static var taskCounts: Codec<TaskCounts> { .init({ $0.writeTaskCounts($1) }, { try $0.readTaskCounts() }) }
 }
-

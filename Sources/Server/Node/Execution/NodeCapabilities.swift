@@ -40,4 +40,3 @@ extension NodeContext {
         return lists.contains([]) ? nil : Set(lists.joined())
     }
 }
-

@@ -269,7 +269,6 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 }
 
-
 extension Limits {
     /// Archive entries are written once they reach this size or have waited for `archiveFlushDelay`.
     fileprivate static let archiveBatchBytes = 64 << 10

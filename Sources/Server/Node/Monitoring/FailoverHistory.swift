@@ -75,7 +75,9 @@ final class FailoverHistory: @unchecked Sendable {
 
     /// Records the ledgers that `view` newly gives up. The metric omits losses from before this process started.
     func recordLostLedgers(in view: View, after previous: View?) {
-        if let previous { node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previous.losses.contains($0) }) }
+        if let previous {
+            node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previous.losses.contains($0) })
+        }
         recentLosses = recentLosses.filter { ledger, _ in view.losses.contains { $0.ledger == ledger } }
         for loss in view.losses where previous?.losses.contains(loss) != true {
             recentLosses[loss.ledger] = node.now + Limits.lostLedgerGrace
@@ -87,7 +89,6 @@ final class FailoverHistory: @unchecked Sendable {
         recentLosses.contains { TaskID.tag(of: $0.key) == task.ledgerTag && node.now < $0.value }
     }
 }
-
 
 extension Limits {
     /// How long a node with a replica of a lost ledger has to start offering its tasks.

@@ -20,7 +20,8 @@ final class HealthMonitor: @unchecked Sendable {
 
     /// Returns the current warnings.
     func warnings(on queue: isolated OwnedQueue) -> [HealthWarning] {
-        warningTextsByKind(on: queue).flatMap { kind, texts in texts.compactMap(\.self).map { HealthWarning(kind: kind, text: $0) }
+        warningTextsByKind(on: queue).flatMap { kind, texts in
+            texts.compactMap(\.self).map { HealthWarning(kind: kind, text: $0) }
         }
             + injectedWarnings
     }
@@ -33,7 +34,8 @@ final class HealthMonitor: @unchecked Sendable {
         let workers = node.workerPresence.snapshots(at: node.now)
         return [
             (.notReady, [queue.isDraining ? nil : queue.notReadyReason]), (.closedLedger, node.replicas.warnings),
-            (.rejectedReplica, queue.replication.rejectionWarnings), (.fullTable, TableReport(of: queue).warnings(for: node.name)),
+            (.rejectedReplica, queue.replication.rejectionWarnings),
+            (.fullTable, TableReport(of: queue).warnings(for: node.name)),
             (.missedSchedule, node.schedules.warnings),
             (.missingLink, node.linkWarnings), (.clusterKey, node.keyWarnings), (.fullResults, results.full),
             (.underReplicatedResults, results.short),
@@ -49,10 +51,12 @@ final class HealthMonitor: @unchecked Sendable {
             (.slowDisk, [slowDiskWarning]), (.wrongClock, [node.fence.clockSkew.warning(for: node.name)]),
             (.unreadLog, [node.configuration.logLoss?().warning(for: node.name)]),
             (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
-            (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)), (.sharedWorkerName, WorkerWarnings.sharedNameWarnings(for: workers)),
+            (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)),
+            (.sharedWorkerName, WorkerWarnings.sharedNameWarnings(for: workers)),
             (.unservedType, unservedTypeWarnings(on: queue)), (.unservedQueue, [unservedQueuesWarning(on: queue)]),
             (.unauthenticatedPeers, [unauthenticatedPeerWarning]),
-            (.expiringToken, expiringTokenWarnings(on: queue)), (.failedBackup, BackupHealth.all(on: queue).map(\.warning)),
+            (.expiringToken, expiringTokenWarnings(on: queue)),
+            (.failedBackup, BackupHealth.all(on: queue).map(\.warning)),
             (.repeatedErrors, node.ignored.warnings(at: node.now).map { "\(node.name): \($0)" }),
         ]
     }
@@ -109,7 +113,8 @@ final class HealthMonitor: @unchecked Sendable {
     /// Returns a warning if built-in tasks are waiting in queues that no node serves.
     private func unservedQueuesWarning(on queue: isolated OwnedQueue) -> String? {
         guard let served = node.queuesServedByNodes else { return nil }
-        let unserved = queue.owner.queuesWithReadyTasks(of: Set(node.components.slots.taskTypes)).subtracting(served).sorted()
+        let unserved = queue.owner.queuesWithReadyTasks(of: Set(node.components.slots.taskTypes)).subtracting(served)
+            .sorted()
         guard let first = unserved.first else { return nil }
         return
             "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.count(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "
@@ -131,6 +136,8 @@ final class HealthMonitor: @unchecked Sendable {
 extension Limits {
     /// The interval at which health warnings are logged. Shorter problems are not worth logging.
     static let healthWarningInterval = Duration.seconds(10)
+    /// How long before its expiry an API token raises a warning.
+    fileprivate static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
     /// The mean sync time above which a disk is reported as slow.
     fileprivate static let slowSync = Duration.milliseconds(200)
     /// The age after which the last sync no longer indicates the disk's speed.

@@ -48,5 +48,3 @@ struct HealthWarning: Equatable, Sendable {
     var kind: Kind
     var text: String
 }
-
-

@@ -81,4 +81,3 @@ final class LiveStatsRecorder: @unchecked Sendable {
         }
     }
 }
-

@@ -235,7 +235,9 @@ struct MetricsBuilder: Sendable {
                 "Unix time when the HTTPS certificate expires. Absent without a certificate.",
                 (node.configuration.certificate?()).map { Double($0.expiresAt.milliseconds / 1000) }),
             .gauge("apus_disk_full", "Whether the disk that holds the journal is full.", stats.storage.journal.isFull),
-            .gauge("apus_result_bytes", "Disk space used by large results on this node.", stats.storage.resultCapacity.bytes),
+            .gauge(
+                "apus_result_bytes", "Disk space used by large results on this node.",
+                stats.storage.resultCapacity.bytes),
             .gauge(
                 "apus_result_limit_bytes", "Current disk space limit for large results on this node.",
                 stats.storage.resultCapacity.limit),

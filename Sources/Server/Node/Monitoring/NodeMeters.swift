@@ -70,7 +70,6 @@ final class NodeMeters: Sendable {
 
 // MARK: - Counting
 
-
 extension Limits {
     /// Histogram bucket bounds for disk latencies, in seconds.
     static let diskLatencyBuckets = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5]

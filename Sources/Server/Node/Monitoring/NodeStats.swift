@@ -68,7 +68,8 @@ extension OwnedQueue {
         let components = node.components
         let (queues, together) = measureQueues()
         return NodeStats(
-            counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together, tables: TableReport(of: self).tables,
+            counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together,
+            tables: TableReport(of: self).tables,
             counters: owner.counters, keys: owner.inspector.keySummary,
             stolen: components.slots.onLoop { $0.stolenCount },
             busySlots: components.slots.onLoop { $0.running.count },
@@ -76,7 +77,8 @@ extension OwnedQueue {
                 members: components.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
                 reachesMajority: node.fence.isValid,
                 isUnauthenticated: node.acceptsUnauthenticatedPeers || node.unauthenticatedAPIAddress != nil,
-                links: node.links.peers.values.count { node.links.isLinked($0) }, missingLinks: node.longMissingLinks.count),
+                links: node.links.peers.values.count { node.links.isLinked($0) },
+                missingLinks: node.longMissingLinks.count),
             storage: NodeStats.Storage(
                 journal: node.ledgerWriter.status, syncTimes: node.ledgerWriter.journal.syncTimes,
                 underReplicatedResults: node.results.underReplicatedCount, resultCapacity: node.results.capacity),

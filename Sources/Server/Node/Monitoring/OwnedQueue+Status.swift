@@ -39,7 +39,8 @@ extension OwnedQueue {
                     statistics: owner.statistics(of: depth.queue, at: node.now))
             }, failovers: failoverReports, disk: diskStatus, readiness: readiness, deadLetters: deadLetterStats,
             retention: NodeStatus.Retention(
-                outcomes: UInt64(owner.inspector.outcomeSummary.count), outcomeBytes: UInt64(owner.inspector.outcomeSummary.cost),
+                outcomes: UInt64(owner.inspector.outcomeSummary.count),
+                outcomeBytes: UInt64(owner.inspector.outcomeSummary.cost),
                 evicted: owner.inspector.outcomeSummary.evictedEarly, queuedBytes: UInt64(owner.usedCapacityBytes)),
             turns: turns.wallTime.p999.map {
                 NodeStatus.Turns(
@@ -53,7 +54,9 @@ extension OwnedQueue {
                 taskType: type, cooldown: remaining, queues: Array(queues.prefix(Limits.heldQueues)))
         }
         status.types = typeStats()
-        status.warnings = node.health.warnings(on: self).filter { !$0.kind.isReportedClusterWide && !$0.kind.isApplicationProblem }.map(
+        status.warnings = node.health.warnings(on: self).filter {
+            !$0.kind.isReportedClusterWide && !$0.kind.isApplicationProblem
+        }.map(
             \.text)
         status.workers = node.workerPresence.snapshots(at: node.now)
         status.workerLeases = leasesByWorker
@@ -141,7 +144,6 @@ extension OwnedQueue {
             busy: leasesByWorker.reduce(0) { $0 + Int($1.count) })
     }
 
-
     /// Returns the row with the current backlog and paused state of each queue.
     func addingQueueDepths(to counted: HistoryRow) -> HistoryRow {
         var row = counted
@@ -163,7 +165,6 @@ extension OwnedQueue {
         }
         return row
     }
-
 
     /// Returns the node's load with the age of the oldest waiting task. The load in gossip considers only tasks that
     /// may start, because peers use it to find work.

@@ -59,12 +59,6 @@ extension OwnedQueue {
         }
     }
 
-
-
-
-
-
-
     /// Hands deposed ledgers to `Replicas` immediately instead of at the end of the turn, because the next view may
     /// assign them to this node again.
     func demoteDeposedLedgers() {
@@ -89,6 +83,4 @@ extension OwnedQueue {
         if let view { node.rpc.notifyVoters(of: view, evidence) }
     }
 
-
 }
-

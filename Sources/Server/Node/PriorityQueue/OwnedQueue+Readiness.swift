@@ -116,7 +116,8 @@ extension OwnedQueue {
                 "\(node.name) can store tasks on only \(owner.holders().count) of the \(node.configuration.minCopies) nodes that "
                 + "--min-replicas requires; start more nodes"
         }
-        return placement.awaitsFirstReplicas(on: self) ? "\(node.name) has just started and is waiting for its replicas" : nil
+        return placement.awaitsFirstReplicas(on: self)
+            ? "\(node.name) has just started and is waiting for its replicas" : nil
     }
 
     var notAcceptingReason: String { notReadyReason ?? replicaShortage ?? "cluster membership is changing; try again" }

@@ -20,7 +20,9 @@ extension OwnedQueue {
     func accept(
         _ specs: [TaskSpec], ids: [TaskID]?, _ done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
-        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else { return done(.failure(.notAnOwner)) }
+        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else {
+            return done(.failure(.notAnOwner))
+        }
         // The remaining disk space is reserved for the outcomes of running tasks.
         guard !node.ledgerWriter.isFull else { return done(.failure(.diskFull)) }
         guard !node.ledgerWriter.isCongested else {
@@ -52,8 +54,6 @@ extension OwnedQueue {
             "new tasks are rejected until the disk catches up; use a faster disk, or start the node with `--sync interval`"
         )
     }
-
-
 
     func makeReceipts(for ids: some Collection<TaskID>) -> [AcceptedTask] {
         let holders = owner.holders()
@@ -117,7 +117,9 @@ extension OwnedQueue {
         }
         // A paused or partitioned node may have been replaced, and the new owner may already have served a later state.
         guard isAuthoritative else { return reply(.unsettled) }
-        if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: maintenance.wallClock) { return reply(.evicted) }
+        if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: maintenance.wallClock) {
+            return reply(.evicted)
+        }
         let isEnding = !owner.isVisible(record)
         guard isEnding || !record.status.isFinal && limit > .zero else {
             return reply(.found(owner.withProgress(record)))
@@ -157,13 +159,6 @@ extension OwnedQueue {
         case .finished, .unknown: whenVisible(id, sendReply)
         }
     }
-
-
-
-
-
-
-
 
     /// Draws from the seeded generator of `owner`, which keeps simulator runs reproducible.
     func nextRandomNumber() -> UInt64 { owner.nextRandomNumber() }

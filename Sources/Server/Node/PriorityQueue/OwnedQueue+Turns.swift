@@ -115,7 +115,6 @@ extension OwnedQueue {
         }
     }
 
-
     private func setAlarm() {
         guard let due = owner.nextTimerDeadline else { return }
         alarm.set(for: due, after: due - node.now) { [self] in

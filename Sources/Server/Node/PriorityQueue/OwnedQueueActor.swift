@@ -87,11 +87,6 @@ actor OwnedQueue {
         outcomeWaiters.cancelWaits()
     }
 
-
-
-
-
-
     // MARK: Views and readiness
 
     func install(_ view: View, after previous: View?) {
@@ -140,7 +135,6 @@ actor OwnedQueue {
         handleReadinessChange()
     }
 
-
     /// Reevaluates whether this node may start tasks, and schedules a turn. Starting requires a confirmed view, a
     /// permit, and that the node is not draining.
     func handleReadinessChange() {
@@ -155,7 +149,6 @@ actor OwnedQueue {
             isDraining || !node.views.isConfirmed
             || !node.fence.isValid
     }
-
 
     /// Shortens the fencing delays after a deposed node is known to start no more tasks.
     func handleFencingDelayChange() {
@@ -184,7 +177,6 @@ actor OwnedQueue {
         handleReadinessChange()
     }
 
-
     func handleLinkDown(_ id: NodeID) {
         thieves.removeRequest(of: id)
         owner.handleLinkDown(id.name, at: node.now)
@@ -207,7 +199,6 @@ actor OwnedQueue {
     }
 
     // MARK: Messages from executors and replicas
-
 
     func handleAttemptReports(_ reports: [AttemptReport], from executor: NodeID) {
         // A repeated report means that its outcome has not committed within a second. Acknowledge it so that the
@@ -252,4 +243,3 @@ actor OwnedQueue {
         scheduleTurn()
     }
 }
-

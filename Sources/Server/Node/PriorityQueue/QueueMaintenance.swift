@@ -37,7 +37,9 @@ final class QueueMaintenance: @unchecked Sendable {
                 roundTripAllowance: { self.node.links.roundTripTimes.allowance(to: $0) }, into: &queue.effects)
             queue.demoteDeposedLedgers()
             queue.reportClosedLedgers(view)
-            for (holder, attempts) in queue.owner.unverifiedLeasesByHolder() { queue.thieves.verifyLeases(attempts, of: holder, on: queue) }
+            for (holder, attempts) in queue.owner.unverifiedLeasesByHolder() {
+                queue.thieves.verifyLeases(attempts, of: holder, on: queue)
+            }
         }
         node.health.logChanges(on: queue)
         queue.commits.failExpired(at: node.now)
@@ -48,8 +50,10 @@ final class QueueMaintenance: @unchecked Sendable {
         queue.owner.evictExpiredOutcomes(wallClock: wallClock)
         let canReachAllOwners =
             queue.isAuthoritative
-            && queue.view?.ledgers.allSatisfy { $0.primary.name == node.name || node.links.isLinked($0.primary.name) } == true
-        queue.owner.expireAbandonedSignals(areAllOwnersReachable: canReachAllOwners, at: node.now, timestamp: node.timestamp)
+            && queue.view?.ledgers.allSatisfy { $0.primary.name == node.name || node.links.isLinked($0.primary.name) }
+                == true
+        queue.owner.expireAbandonedSignals(
+            areAllOwnersReachable: canReachAllOwners, at: node.now, timestamp: node.timestamp)
         publishLoad(on: queue)
         queue.scheduleTurn()
         setTimer(on: queue)
@@ -70,7 +74,8 @@ final class QueueMaintenance: @unchecked Sendable {
 
     /// Returns whether no work is in progress on this node. Any event that changes this triggers a turn.
     private func isIdle(_ queue: isolated OwnedQueue) -> Bool {
-        queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining && queue.owner.isIdle { node.links.isLinked($0) }
+        queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining
+            && queue.owner.isIdle { node.links.isLinked($0) }
             && !node.components.slots.onLoop { $0.isBusy }
             && !queue.owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)
     }

@@ -81,4 +81,3 @@ private struct Batch: @unchecked Sendable {
     var accepted: [TaskID] = []
     let done: (Result<[AcceptedTask], OwnerRejection>) -> Void
 }
-

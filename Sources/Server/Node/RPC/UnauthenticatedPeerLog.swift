@@ -43,7 +43,6 @@ final class UnauthenticatedPeerLog: Sendable {
     }
 }
 
-
 extension Limits {
     fileprivate static let unauthenticatedPeerWindow = Duration.seconds(60)
 }

@@ -78,7 +78,7 @@ actor RegistryActor {
     }
 
     private func handleRegistryEvent(_ event: RegistryEvent) {
-        node.views.handleRegistryEvent(event)
+        node.views.tieBreaker.handleRegistryEvent(event)
         switch event {
         case .connected(let isFresh):
             bootstrap.handleRegistryConnected()

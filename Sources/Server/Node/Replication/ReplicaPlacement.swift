@@ -62,11 +62,10 @@ final class ReplicaPlacement: @unchecked Sendable {
             || ledger.map { queue.owner.holders(of: $0).count >= node.configuration.minCopies } ?? true
     }
 
-
-
-
     func awaitsFirstReplicas(on queue: isolated OwnedQueue) -> Bool {
-        guard let deadline = startupDeadline, node.now < deadline, let view = queue.view, queue.owner.home != nil else { return false }
+        guard let deadline = startupDeadline, node.now < deadline, let view = queue.view, queue.owner.home != nil else {
+            return false
+        }
         // Gossip knows a peer before a view lists it.
         let available = node.components.membership.onLoop { $0.members }.count {
             $0.state == .alive && !$0.load.isDraining
@@ -81,8 +80,12 @@ final class ReplicaPlacement: @unchecked Sendable {
 
     /// Waits for the commit of a submission, like `whenCommitted`. `done` receives false if the tasks ended up with
     /// fewer than `minCopies` replicas.
-    func whenReplicated(_ request: UInt64, in ledger: LedgerID?, on queue: isolated OwnedQueue, _ done: @escaping (Bool) -> Void) {
-        guard startupDeadline != nil || node.configuration.minCopies > 1 else { return queue.whenCommitted(request, done) }
+    func whenReplicated(
+        _ request: UInt64, in ledger: LedgerID?, on queue: isolated OwnedQueue, _ done: @escaping (Bool) -> Void
+    ) {
+        guard startupDeadline != nil || node.configuration.minCopies > 1 else {
+            return queue.whenCommitted(request, done)
+        }
         queue.whenCommitted(request) { [self] isCommitted in
             guard isCommitted else { return done(false) }
             respondWhenReplicated(
@@ -100,14 +103,15 @@ final class ReplicaPlacement: @unchecked Sendable {
     }
 
     private func respondWhenReplicated(_ held: HeldResponse, on queue: isolated OwnedQueue) {
-        guard held.ledger == queue.owner.home, awaitsFirstReplicas(on: queue), node.now < held.deadline, !queue.isStopped else {
+        guard held.ledger == queue.owner.home, awaitsFirstReplicas(on: queue), node.now < held.deadline,
+            !queue.isStopped
+        else {
             return held.done(hasMinimumReplicas(held.ledger, on: queue))
         }
-        _ = node.scheduler.schedule(after: Limits.ownerRetryDelay) { [self] in queue.onLoop { self.respondWhenReplicated(held, on: $0) }
+        _ = node.scheduler.schedule(after: Limits.ownerRetryDelay) { [self] in
+            queue.onLoop { self.respondWhenReplicated(held, on: $0) }
         }
     }
-
-
 
 }
 

@@ -28,9 +28,11 @@ final class ReplicationSender: @unchecked Sendable {
         case .copy(let request, let holder, let epoch):
             sendToReplica(holder, .copyLedger, request, of: request.ledger, epoch, within: .seconds(10), on: queue)
         case .requestPromotion(let ledger, let term, let learner, let view):
-            queue.notifyVoters(.promoteLearner(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
+            queue.notifyVoters(
+                .promoteLearner(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
         case .promotionFailed(let ledger, let term, let learner, let view):
-            queue.notifyVoters(.promotionFailed(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
+            queue.notifyVoters(
+                .promotionFailed(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
         case .unreachable(let ledger, let term, let backup, let view):
             logReplicaReplacement(backup.name, of: ledger, in: view)
             queue.notifyVoters(.unreachable(UnreachableBackup(ledger: ledger, view: view, term: term, backup: backup)))
@@ -70,7 +72,8 @@ final class ReplicationSender: @unchecked Sendable {
     }
 
     private func handleReplicaReply(
-        _ result: Result<ReplicaReply, PeerError>, of ledger: LedgerID, _ name: NodeName, _ epoch: UInt32, on queue: isolated OwnedQueue
+        _ result: Result<ReplicaReply, PeerError>, of ledger: LedgerID, _ name: NodeName, _ epoch: UInt32,
+        on queue: isolated OwnedQueue
     ) {
         if case .success(let reply) = result {
             queue.owner.handle(

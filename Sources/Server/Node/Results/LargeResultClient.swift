@@ -236,7 +236,6 @@ extension TaskSnapshot {
     }
 }
 
-
 extension Limits {
     /// The timeout for sending or fetching one part of a large result. It includes the disk sync after the last part.
     static let resultPartTimeout = Duration.seconds(5)

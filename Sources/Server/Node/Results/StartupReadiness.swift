@@ -35,7 +35,6 @@ extension Call {
     }
 }
 
-
 extension NodeContext {
     var isStartupWaitOver: Bool { startupReadiness.isOver(after: now - startedAt) }
 }

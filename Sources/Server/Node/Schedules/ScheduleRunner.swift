@@ -103,7 +103,8 @@ final class ScheduleRunner: @unchecked Sendable {
 
     /// Decides one firing. Returns nil on success, or the reason why the firing is blocked.
     private func fireSchedule(_ due: Timetable.Due, on queue: isolated OwnedQueue) -> String? {
-        guard let view = queue.view, let schedule = view.settings.schedule(due.name), let home = view.home(ofSchedule: due.name)
+        guard let view = queue.view, let schedule = view.settings.schedule(due.name),
+            let home = view.home(ofSchedule: due.name)
         else { return "the schedule no longer exists" }
         guard !queue.isDraining else { return "\(node.name) is draining" }
         guard !queue.owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
@@ -122,7 +123,9 @@ final class ScheduleRunner: @unchecked Sendable {
             of: Firing(schedule: due.name, version: due.version, time: due.time),
             delay: jitter > late ? jitter - late : 0)
         spec.idempotency?.window = node.configuration.firingKeyRetention
-        guard let id = queue.owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970).first
+        guard
+            let id = queue.owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970)
+                .first
         else {
             return "a task ID could not be generated"
         }

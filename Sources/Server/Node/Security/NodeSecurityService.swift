@@ -52,8 +52,3 @@ struct NodeSecurityService: SecurityService {
         return report
     }
 }
-
-
-extension Limits {
-    static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
-}

@@ -34,7 +34,6 @@ extension OwnedQueue {
         scheduleTurn()
     }
 
-
     /// Starts or ends a purge. Dead letters that are removed during a purge are hidden in the archive.
     func setPurging(_ isPurging: Bool) {
         guard node.history.isPurging != isPurging else { return }

@@ -9,7 +9,9 @@ extension OwnedQueue {
     /// Accepts or deduplicates keyed tasks, and replies once the decisions are committed. The reply is nil if it is
     /// unknown whether they were committed.
     func handleKeyedSubmission(_ request: KeyedRequest, _ reply: @escaping @Sendable (KeyedReply?) -> Void) {
-        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(request.home, on: self) else { return reply(.unavailable) }
+        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(request.home, on: self) else {
+            return reply(.unavailable)
+        }
         guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }
         let retryAfter = UInt32(clamping: owner.retryAfter(request.specs))
         guard !node.ledgerWriter.isCongested else {

@@ -9,7 +9,8 @@ extension OwnedQueue {
         let (terms, filter) = (owner.terms, TaskFilter(request))
         func visibleMatch(_ record: TaskRecord) -> TaskRecord? {
             let record = visibleRecord(record)
-            return record.spec.isWorkflow == request.listsWorkflows && filter.matches(record, at: node.timestamp, on: self) ? record : nil
+            return record.spec.isWorkflow == request.listsWorkflows
+                && filter.matches(record, at: node.timestamp, on: self) ? record : nil
         }
         func sendPage(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil) {
             reply(
@@ -62,9 +63,6 @@ extension OwnedQueue {
     func ledgersOwned(since terms: [LedgerID: Term]) -> Set<LedgerID> {
         Set(terms.filter { owner.term(of: $0.key) == $0.value }.keys)
     }
-
-
-
 
     func groupErrors(_ request: ListRequest, _ reply: @escaping @Sendable (ErrorsReply) -> Void) {
         var scan = ErrorGroupScan()

@@ -8,7 +8,6 @@ import Synchronization
 // Task types that a client has declared in its code. The cluster accepts tasks of these types before any worker has
 // served them.
 
-
 /// Rate-limits the lookups of unknown task types on other nodes, so that a client that repeatedly submits a misspelled
 /// type cannot overload the cluster.
 final class TypeLookupLimiter: Sendable {

@@ -23,11 +23,13 @@ final class WorkerLeaseServer: @unchecked Sendable {
     /// - Parameter workerNode: The node that the worker is connected to. That node may request only offers, without any
     ///   lease.
     func handleLeaseRequest(
-        _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, on queue: isolated OwnedQueue, _ reply: @escaping @Sendable (WorkerGrant?) -> Void
+        _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, on queue: isolated OwnedQueue,
+        _ reply: @escaping @Sendable (WorkerGrant?) -> Void
     ) {
         guard leaseRequest.wanted > 0 || !leaseRequest.held.isEmpty || leaseRequest.listsAllLeases else {
             return reply(
-                WorkerGrant(holder: node.identity, assignments: [], stopped: [], offers: offers(for: leaseRequest, on: queue)))
+                WorkerGrant(
+                    holder: node.identity, assignments: [], stopped: [], offers: offers(for: leaseRequest, on: queue)))
         }
         let stopped = queue.owner.renewLeases(
             for: leaseRequest, at: workerNode.name, now: node.now, timestamp: node.timestamp)
@@ -39,7 +41,8 @@ final class WorkerLeaseServer: @unchecked Sendable {
         let extended = queue.owner.ledgersWithUncommittedExtensions(of: leaseRequest.held)
         guard !tasks.isEmpty || !extended.isEmpty else {
             return reply(
-                WorkerGrant(holder: holder, assignments: [], stopped: stopped, offers: offers(for: leaseRequest, on: queue)))
+                WorkerGrant(
+                    holder: holder, assignments: [], stopped: stopped, offers: offers(for: leaseRequest, on: queue)))
         }
         let ledgers = extended.union(tasks.map(\.ledger)).sorted()
         let collector = PartCollector(Set<LedgerID>(), of: ledgers.count) { [self] committed in
@@ -62,7 +65,8 @@ final class WorkerLeaseServer: @unchecked Sendable {
 
     /// Returns the tasks that this node could lease to the worker. If some of the chosen tasks were gone, offers are
     /// always included, so that the worker's node can choose again.
-    private func offers(for leaseRequest: WorkerLeaseRequest, given: Int = 0, on queue: isolated OwnedQueue) -> Offers? {
+    private func offers(for leaseRequest: WorkerLeaseRequest, given: Int = 0, on queue: isolated OwnedQueue) -> Offers?
+    {
         let isShort = !leaseRequest.preferredTasks.isEmpty && given < Int(leaseRequest.wanted)
         let limit = max(leaseRequest.offerLimit, isShort ? Limits.offers.lowerBound : 0)
         return limit > 0 ? queue.owner.offers(for: leaseRequest, limit: limit, at: node.now) : nil
@@ -93,7 +97,10 @@ final class WorkerLeaseServer: @unchecked Sendable {
     }
 
     /// Records the outcomes that workers report, and replies with a verdict for each once it is committed.
-    func handleWorkerReports(_ reports: [WorkerReport], on queue: isolated OwnedQueue, _ reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void) {
+    func handleWorkerReports(
+        _ reports: [WorkerReport], on queue: isolated OwnedQueue,
+        _ reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void
+    ) {
         let verdicts = PartCollector([WorkerVerdict?](repeating: nil, count: reports.count), of: reports.count) {
             reply($0)
         }
@@ -117,8 +124,10 @@ final class WorkerLeaseServer: @unchecked Sendable {
     /// Records an attempt's progress or checkpoint.
     ///
     /// - Parameter reply: For a checkpoint, called after the commit. Receives nil if the outcome is unknown.
-    func handleAttemptUpdate(_ update: ProgressRequest, on queue: isolated OwnedQueue, _ reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void)
-    {
+    func handleAttemptUpdate(
+        _ update: ProgressRequest, on queue: isolated OwnedQueue,
+        _ reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void
+    ) {
         let response = queue.owner.handleAttemptUpdate(
             update.update, from: update.holder, at: node.now, timestamp: node.timestamp)
         if response == .recorded, update.update.checkpoint != nil {
@@ -134,7 +143,8 @@ final class WorkerLeaseServer: @unchecked Sendable {
     private func verdict(for report: AttemptReport, on queue: isolated OwnedQueue) -> WorkerVerdict {
         let record = queue.owner.task(report.attempt.id)
         return WorkerVerdict(
-            isRecorded: report.outcome == .released || queue.owner.hasRecordedOutcome(report.attempt), status: record?.status,
+            isRecorded: report.outcome == .released || queue.owner.hasRecordedOutcome(report.attempt),
+            status: record?.status,
             due: record?.due)
     }
 }

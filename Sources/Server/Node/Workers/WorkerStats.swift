@@ -2,7 +2,6 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-
 /// Worker totals for this node's metrics. The values of all nodes add up to the cluster's totals.
 struct WorkerStats: Sendable {
     /// The number of responsive workers that poll this node. `slots` and `stuck` are summed over these workers.

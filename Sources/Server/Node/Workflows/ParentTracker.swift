@@ -35,7 +35,9 @@ final class ParentTracker: @unchecked Sendable {
 
     /// Finds the tasks that now represent the signals of retried tasks.
     func resolveSignals(on queue: isolated OwnedQueue) {
-        guard queue.owner.hasSignalLookups, case let lookups = queue.owner.takeSignalLookups(at: node.now), !lookups.isEmpty else {
+        guard queue.owner.hasSignalLookups, case let lookups = queue.owner.takeSignalLookups(at: node.now),
+            !lookups.isEmpty
+        else {
             return
         }
         let resolver = DependencyResolver(node: node)
@@ -75,7 +77,9 @@ final class ParentTracker: @unchecked Sendable {
             guard let record = queue.owner.task(id) else { return .unknown }
             guard queue.isAuthoritative, queue.owner.isVisible(record), var outcome = record.outcome else {
                 queue.owner.markSignalAwaited(id)
-                if caller != node.name, let ledger = queue.owner.ledger(of: id) { watchers.add(caller, of: id, in: ledger) }
+                if caller != node.name, let ledger = queue.owner.ledger(of: id) {
+                    watchers.add(caller, of: id, in: ledger)
+                }
                 return .unfinished
             }
             bytes += outcome.result?.count ?? 0

@@ -2,22 +2,44 @@ import ApusPrimitives
 import ApusRegistry
 import ApusViews
 
-/// Uses the registry as the tiebreaker of a two-voter cluster.
-extension ViewDriver {
+/// Uses the registry as the tiebreaker of a two-voter cluster, by driving the `TieBreaker` state machine for
+/// `ViewDriver`.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class RegistryTieBreaker: @unchecked Sendable {
+    private let node: NodeContext
+    private var machine: TieBreaker
+    private var isRegistryConnected = false
+    private var isStopped = false
+    /// The number of the last view for which a lost tiebreak was logged.
+    private var lastLoggedLostClaim: UInt64?
+
+    init(_ node: NodeContext, seed: UInt64) {
+        self.node = node
+        machine = TieBreaker(node.name, seed: seed)
+    }
+
+    var nextDeadline: Instant? { machine.nextDeadline }
+
+    /// The planner's inputs. See `TieBreaker.availableMarker` and `TieBreaker.isMarkerLost`.
+    var marker: (available: UInt64?, isLost: Bool) { (machine.availableMarker(at: node.now), machine.isMarkerLost) }
+
+    func stop() { isStopped = true }
+
     /// Passes a change in the registry's connection or contents to the tiebreaker.
     func handleRegistryEvent(_ event: RegistryEvent) {
         switch event {
         case .connected(let isFresh):
             guard isFresh || !isRegistryConnected else { return }
             isRegistryConnected = true
-            handleTieBreakerEvent(.connected(isFresh: isFresh))
+            handle(.connected(isFresh: isFresh))
         case .emptied:
             isRegistryConnected = true
-            handleTieBreakerEvent(.connected(isFresh: true))
+            handle(.connected(isFresh: true))
         case .disconnected:
             guard isRegistryConnected else { return }
             isRegistryConnected = false
-            handleTieBreakerEvent(.disconnected)
+            handle(.disconnected)
         }
     }
 
@@ -26,13 +48,13 @@ extension ViewDriver {
         let isConnected = node.registry.storesResults && node.registry.isConnected
         guard isConnected != isRegistryConnected else { return }
         isRegistryConnected = isConnected
-        handleTieBreakerEvent(isConnected ? .connected(isFresh: false) : .disconnected)
+        handle(isConnected ? .connected(isFresh: false) : .disconnected)
     }
 
-    func handleTieBreakerEvent(_ event: TieBreaker.Event) {
+    func handle(_ event: TieBreaker.Event) {
         guard !isStopped, node.registry.storesResults else { return }
         var effects: [TieBreaker.Effect] = []
-        tieBreaker.handle(event, at: node.now, into: &effects)
+        machine.handle(event, at: node.now, into: &effects)
         for effect in effects {
             switch effect {
             case .query(let query):
@@ -42,7 +64,7 @@ extension ViewDriver {
             case .granted(let number):
                 node.logger.warning(
                     "won the Redis tiebreaker; continuing without the other node", metadata: ["view": "\(number)"])
-                handle(.claimGranted(number: number))
+                node.views.handle(.claimGranted(number: number))
             case .taken(let number, let name):
                 // The claim is retried repeatedly, so log the loss only once.
                 guard lastLoggedLostClaim != number else { break }
@@ -51,20 +73,20 @@ extension ViewDriver {
                     "the other node won the Redis tiebreaker; this node waits until it can reach that node again",
                     metadata: ["view": "\(number)", "node": "\(name)"])
             case .changed:
-                replan()
+                node.views.replan()
             }
         }
-        setTimer()
+        node.views.setTimer()
     }
 
     private func handleClaimResponse(_ query: TieBreaker.Query, _ result: Result<NodeName, RegistryError>) {
         switch result {
         case .success(let name):
-            handleTieBreakerEvent(.queryCompleted(query, name))
+            handle(.queryCompleted(query, name))
         case .failure(let error):
             node.ignore(
                 "\(error)", at: .registry, "the tiebreaker is unavailable until Redis responds", raisesWarning: false)
-            handleTieBreakerEvent(.queryCompleted(query, nil))
+            handle(.queryCompleted(query, nil))
         }
     }
 }

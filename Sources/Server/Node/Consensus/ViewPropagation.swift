@@ -1,0 +1,66 @@
+import ApusPrimitives
+import ApusViews
+
+/// Tracks which nodes may still act on an earlier view, and serves requests that wait until this node has a given view.
+/// A settings change uses both to determine when it is in effect everywhere.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class ViewPropagation: @unchecked Sendable {
+    /// A caller that waits until this node has installed a given view.
+    private struct Waiter {
+        var number: UInt64
+        var deadline: Instant
+        var completion: @Sendable () -> Void
+    }
+
+    private let node: NodeContext
+    private var waiters: [Waiter] = []
+    /// Recently removed members, with the time at which this node saw the removal.
+    private var former: [NodeName: Instant] = [:]  // Bound: the members removed in the last few seconds.
+    /// The last time at which this process may have missed views, and with them members that joined and left.
+    private var lastViewGapAt: Instant
+
+    init(_ node: NodeContext) {
+        self.node = node
+        lastViewGapAt = node.now
+    }
+
+    /// Calls `completion` once a view with at least this number is installed. A waiter that is not satisfied soon is
+    /// dropped without a call, so the caller must retry.
+    func whenInstalled(_ number: UInt64, _ completion: @escaping @Sendable () -> Void) {
+        if let view = node.views.view, view.number >= number { return completion() }
+        guard waiters.count < Limits.awaitedViews else { return }
+        waiters.append(
+            Waiter(number: number, deadline: node.now + Limits.changeInterval, completion: completion))
+    }
+
+    func notifyWaiters(_ view: View) {
+        let due = waiters.filter { $0.number <= view.number }
+        waiters.removeAll { $0.number <= view.number || $0.deadline < node.now }
+        for waiter in due { waiter.completion() }
+    }
+
+    /// Records the members that the view removed, because they may act on an earlier view until their permits expire.
+    func recordDepartures(in view: View, after previous: View?) {
+        let now = node.now
+        if previous.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
+        former = former.filter { now - $0.value < Limits.fencingDelay && view.member($0.key) == nil }
+        for member in previous?.members ?? [] where view.member(member.id.name) == nil {
+            former[member.id.name] = now
+        }
+    }
+
+    /// Returns whether `informed` includes every node that may still act on an earlier view, and whether it includes a
+    /// majority of the voters.
+    func progress(of view: View, _ informed: Set<NodeName>) -> (isEverybodyInformed: Bool, isMajorityInformed: Bool) {
+        let all = Set(view.members.map(\.id.name)).union(former.keys)
+        let voters = view.voters.count { informed.contains($0.name) }
+        let isAnybodyUnknown = node.now - lastViewGapAt < Limits.fencingDelay
+        return (all.isSubset(of: informed) && !isAnybodyUnknown, voters >= view.majority)
+    }
+}
+
+extension Limits {
+    /// The maximum number of requests that wait for a view.
+    static let awaitedViews = 256
+}
