@@ -31,7 +31,7 @@ import Testing
     /// An encoder cannot respect a limit that is a numeric literal in a decoder.
     @Test func decodersUseNamedLimits() throws {
         let readers = try Self.sourceFiles().filter {
-            $0.name.hasPrefix("Core/Wire/") || $0.name.hasPrefix("Server/Node/")
+            ["Core/Primitives/Bytes/", "Core/Wire/", "Server/Node/"].contains(where: $0.name.hasPrefix)
         }
         #expect(readers.count > 100)
         for file in readers {

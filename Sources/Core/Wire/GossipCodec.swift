@@ -199,7 +199,7 @@ extension ByteReader {
         let record = MemberRecord(
             id: id, profile: profile, state: state, incarnation: Incarnation(try readVarint32("incarnation")),
             since: try readInstant(), load: try readLoadDigest(), viewNumber: try readVarint(),
-            reportedAt: try readOptional { reader throws(WireError) in try reader.readInstant() },
+            reportedAt: try readOptionalInstant(),
             isExitProven: try readBool())
         guard !record.isExitProven || !record.state.isLiving else { throw .invalid("exit proof for a live member") }
         try skipFields()

@@ -65,60 +65,68 @@ public struct ArchiveEntry: Hashable, Sendable {
 }
 
 extension ArchiveEntry.Key: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeTimestamp(finishedAt)
-        packer.writeTaskID(id)
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeTimestamp(finishedAt)
+        writer.writeTaskID(id)
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        self.init(finishedAt: try unpacker.readTimestamp(), id: try unpacker.readTaskID())
+    public init(from reader: inout ByteReader) throws(WireError) {
+        self.init(finishedAt: try reader.readTimestamp(), id: try reader.readTaskID())
     }
 }
 
 // `ArchiveFilter` reads this layout directly, so the two must change together.
 extension ArchiveEntry: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeSection { packer in
-            key.pack(into: &packer)
-            packer.bytes.append(status)
-            packer.writeVarint(UInt64(run))
-            packer.writeOptional(startedAt) { $0.writeTimestamp($1) }
-            packer.writeOptional(workflow) { $0.writeTaskID($1) }
-            packer.writeString(taskType)
-            packer.writeString(queue)
-            packer.writeString(worker)
-            packer.writeString(idempotencyKey)
-            packer.writeString(orderingKey)
-            packer.writeString(submittedBy)
-            packer.writeString(errorType)
-            packer.writeString(cause)
-            packer.writeArray(metadata.prefix(Limits.metadataEntries)) { packer, label in
-                packer.writeString(label.key)
-                packer.writeString(label.value)
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeSection { writer in
+            key.pack(into: &writer)
+            writer.writeUInt8(status)
+            writer.writeVarint(UInt64(run))
+            writer.writeOptional(startedAt) { $0.writeTimestamp($1) }
+            writer.writeOptional(workflow) { $0.writeTaskID($1) }
+            writer.writePackedText(taskType)
+            writer.writePackedText(queue)
+            writer.writePackedText(worker)
+            writer.writePackedText(idempotencyKey)
+            writer.writePackedText(orderingKey)
+            writer.writePackedText(submittedBy)
+            writer.writePackedText(errorType)
+            writer.writePackedText(cause)
+            writer.writeArray(metadata.prefix(Limits.metadataEntries)) { writer, label in
+                writer.writePackedText(label.key)
+                writer.writePackedText(label.value)
             }
         }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        self = try unpacker.readSection { try Self(fields: &$0) }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        var section = try reader.readSection()
+        try self.init(fields: &section)
     }
 
-    init(fields unpacker: inout Unpacker) throws(UnpackError) {
-        key = try Key(from: &unpacker)
-        status = try unpacker.readByte()
-        run = UInt32(clamping: try unpacker.readVarint())
-        startedAt = try unpacker.readOptional { try $0.readTimestamp() }
-        workflow = try unpacker.readOptional { try $0.readTaskID() }
-        taskType = try unpacker.readString()
-        queue = try unpacker.readString()
-        worker = try unpacker.readString()
-        idempotencyKey = try unpacker.readString()
-        orderingKey = try unpacker.readString()
-        submittedBy = try unpacker.readString()
-        errorType = try unpacker.readString()
-        cause = try unpacker.readString()
-        metadata = try unpacker.readArray { Label(key: try $0.readString(), value: try $0.readString()) }
-        guard metadata.count <= Limits.metadataEntries else { throw UnpackError() }
+    init(fields reader: inout ByteReader) throws(WireError) {
+        key = try Key(from: &reader)
+        status = try reader.readUInt8()
+        run = UInt32(clamping: try reader.readVarint())
+        startedAt = try reader.readOptionalTimestamp()
+        workflow = try reader.readOptionalTaskID()
+        taskType = try reader.readPackedText()
+        queue = try reader.readPackedText()
+        worker = try reader.readPackedText()
+        idempotencyKey = try reader.readPackedText()
+        orderingKey = try reader.readPackedText()
+        submittedBy = try reader.readPackedText()
+        errorType = try reader.readPackedText()
+        cause = try reader.readPackedText()
+        metadata = try reader.readLabels()
+    }
+}
+
+extension ByteReader {
+    mutating func readLabels() throws(WireError) -> [ArchiveEntry.Label] {
+        try readArray(upTo: Limits.metadataEntries, "labels") { reader throws(WireError) in
+            ArchiveEntry.Label(key: try reader.readPackedText(), value: try reader.readPackedText())
+        }
     }
 }
 
@@ -141,14 +149,16 @@ public struct HiddenRuns: Hashable, Sendable {
 }
 
 extension HiddenRuns: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeArray(entries) { packer, entry in
-            packer.writeTaskID(entry.id)
-            packer.writeVarint(UInt64(entry.run))
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeArray(entries) { writer, entry in
+            writer.writeTaskID(entry.id)
+            writer.writeVarint(UInt64(entry.run))
         }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        entries = try unpacker.readArray { Entry(try $0.readTaskID(), upTo: UInt32(clamping: try $0.readVarint())) }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        entries = try reader.readArray(upTo: .max, "hidden runs") { reader throws(WireError) in
+ Entry(try reader.readTaskID(), upTo: UInt32(clamping: try reader.readVarint()))
+}
     }
 }

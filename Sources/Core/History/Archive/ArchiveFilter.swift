@@ -35,12 +35,12 @@ struct ArchiveFilter {
     /// Returns whether an encoded entry matches the query.
     ///
     /// - Parameters:
-    ///   - entry: An unpacker positioned just after the entry's key.
+    ///   - entry: A reader positioned just after the entry's key.
     ///   - file: The buffer that `entry` reads from.
-    func matchesEntry(_ entry: inout Unpacker, id: TaskID, in file: UnsafeBufferPointer<UInt8>) throws(UnpackError)
+    func matchesEntry(_ entry: inout ByteReader, id: TaskID, in file: UnsafeBufferPointer<UInt8>) throws(WireError)
         -> Bool
     {
-        let status = try entry.readByte()
+        let status = try entry.readUInt8()
         guard statuses == 0 || statuses >> UInt64(status) & 1 == 1 else { return false }
         _ = try entry.readVarint()
         if try entry.readBool() { _ = try entry.readVarint() }
@@ -49,8 +49,8 @@ struct ArchiveFilter {
             let workflow = try entry.readTaskID()
             hasText = hasText || matchesID(workflow)
         }
-        func readTextField() throws(UnpackError) -> UnsafeBufferPointer<UInt8> {
-            let found = UnsafeBufferPointer(rebasing: file[try entry.readStringRange()])
+        func readTextField() throws(WireError) -> UnsafeBufferPointer<UInt8> {
+            let found = UnsafeBufferPointer(rebasing: file[try entry.skipPackedText()])
             hasText = hasText || containsSearchText(found)
             return found
         }

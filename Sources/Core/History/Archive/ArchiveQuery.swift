@@ -21,28 +21,28 @@ public struct ArchiveQuery: Hashable, Sendable {
 }
 
 extension ArchiveQuery: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeSize(limit - 1)
-        packer.writeVarint(statuses)
-        for text in [text, taskType, queue] { packer.writeOptional(text) { $0.writeString($1) } }
-        packer.writeArray(labels) { packer, label in
-            packer.writeString(label.key)
-            packer.writeString(label.value)
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeSize(limit - 1)
+        writer.writeVarint(statuses)
+        for text in [text, taskType, queue] { writer.writeOptional(text) { $0.writePackedText($1) } }
+        writer.writeArray(labels) { writer, label in
+            writer.writePackedText(label.key)
+            writer.writePackedText(label.value)
         }
-        packer.writeOptional(before) { $1.pack(into: &$0) }
+        writer.writeOptional(before) { $1.pack(into: &$0) }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        limit = try unpacker.readSize(upTo: Limits.pageTasks - 1) + 1
-        statuses = try unpacker.readVarint()
-        text = try unpacker.readOptional { try $0.readString() }
-        taskType = try unpacker.readOptional { try $0.readString() }
-        queue = try unpacker.readOptional { try $0.readString() }
-        labels = try unpacker.readArray { ArchiveEntry.Label(key: try $0.readString(), value: try $0.readString()) }
-        before = try unpacker.readOptional { try ArchiveEntry.Key(from: &$0) }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        limit = try reader.readSize(upTo: Limits.pageTasks - 1) + 1
+        statuses = try reader.readVarint()
+        text = try reader.readOptionalPackedText()
+        taskType = try reader.readOptionalPackedText()
+        queue = try reader.readOptionalPackedText()
+        labels = try reader.readLabels()
+        before = try reader.readOptionalPacked(ArchiveEntry.Key.self)
         // Rejects unknown trailing filters from a later release. Ignoring a filter would return entries that do not
         // match.
-        guard unpacker.isAtEnd, labels.count <= Limits.metadataEntries else { throw UnpackError() }
+        guard reader.remaining == 0 else { throw .trailingBytes(reader.remaining) }
     }
 }
 
@@ -79,15 +79,15 @@ public struct ArchivePage: Hashable, Sendable {
 }
 
 extension ArchivePage: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeArray(tasks) { $1.pack(into: &$0) }
-        packer.writeOptional(next) { $1.pack(into: &$0) }
-        packer.writeOptional(knownSince) { $0.writeTimestamp($1) }
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeArray(tasks) { $1.pack(into: &$0) }
+        writer.writeOptional(next) { $1.pack(into: &$0) }
+        writer.writeOptional(knownSince) { $0.writeTimestamp($1) }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        tasks = try unpacker.readArray { try ArchiveEntry(from: &$0) }
-        next = try unpacker.readOptional { try ArchiveEntry.Key(from: &$0) }
-        knownSince = try unpacker.readOptional { try $0.readTimestamp() }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        tasks = try reader.readPackedArray(of: ArchiveEntry.self)
+        next = try reader.readOptionalPacked(ArchiveEntry.Key.self)
+        knownSince = try reader.readOptionalTimestamp()
     }
 }

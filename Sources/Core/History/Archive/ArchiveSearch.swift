@@ -43,7 +43,7 @@ public struct ArchiveSearch: Sendable {
                     guard query.before.map({ key < $0 }) ?? true, page.next.map({ key >= $0 }) ?? true,
                         try filter.matchesEntry(&entry, id: key.id, in: bytes)
                     else { return }
-                    var whole = Unpacker(file, in: start..<file.count)
+                    var whole = ByteReader(file[start..<file.count])
                     let task = try ArchiveEntry(from: &whole)
                     if let run = hidden[key.id], task.run <= run { return }
                     page.tasks.append(task)
@@ -81,9 +81,9 @@ public struct ArchiveSearch: Sendable {
         for segment in segments where segment.hiddenBytes > 0 {
             let file = try directory.read(segment.hiddenFile, from: 0, count: Limits.segmentFileBytes) ?? []
             for block in Blocks.validBodyRanges(in: file) {
-                var unpacker = Unpacker(file, in: block)
+                var reader = ByteReader(file[block])
                 // Dropped: other nodes hold the same tombstones.
-                for entry in (try? HiddenRuns(from: &unpacker))?.entries ?? [] {
+                for entry in (try? HiddenRuns(from: &reader))?.entries ?? [] {
                     runs[entry.id] = max(runs[entry.id] ?? 0, entry.run)
                 }
             }

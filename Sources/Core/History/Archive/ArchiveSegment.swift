@@ -38,16 +38,18 @@ struct ArchiveSegment {
         return segments.values.sorted { $0.number < $1.number }
     }
 
-    /// Calls `body` for each entry in the intact blocks of `file`, newest block first. The unpacker is positioned just
+    /// Calls `body` for each entry in the intact blocks of `file`, newest block first. The reader is positioned just
     /// after the entry's key.
-    static func forEachEntry(of file: [UInt8], _ body: (ArchiveEntry.Key, inout Unpacker, _ start: Int) throws -> Void)
+    static func forEachEntry(of file: [UInt8], _ body: (ArchiveEntry.Key, inout ByteReader, _ start: Int) throws -> Void)
     {
         for block in Blocks.validBodyRanges(in: file).reversed() {
-            var entries = Unpacker(file, in: block)
-            while !entries.isAtEnd {
-                let start = entries.position
-                // Dropped: an unreadable entry is skipped, and reading continues with the next entry.
-                try? entries.readSection { try body(try ArchiveEntry.Key(from: &$0), &$0, start) }
+            var entries = ByteReader(file[block])
+            while entries.remaining > 0 {
+                let start = entries.offset
+                do {
+                    var entry = try entries.readSection()
+                    try body(try ArchiveEntry.Key(from: &entry), &entry, start)
+                } catch {}  // Dropped: an unreadable entry is skipped, and reading continues with the next entry.
             }
         }
     }

@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// Archive entries and tombstones that are waiting to be written.
 public struct ArchiveBatch: Sendable {
-    fileprivate var entries = Packer()
+    fileprivate var entries = ByteWriter()
     fileprivate var span: ClosedRange<Timestamp>?
     public var hidden = HiddenRuns()
 
@@ -13,14 +13,14 @@ public struct ArchiveBatch: Sendable {
     public var cost: Int { entries.bytes.count + 20 * hidden.entries.count }
 
     public mutating func add(_ task: ArchiveEntry) {
-        if span == nil { entries.bytes.reserveCapacity(256) }
+        if span == nil { entries = ByteWriter(reserving: 256) }
         task.pack(into: &entries)
         let time = max(Timestamp(milliseconds: 0), min(task.key.finishedAt, .last))
         span = (time...time).union(span)
     }
 
     public mutating func add(_ other: ArchiveBatch) {
-        entries.bytes += other.entries.bytes
+        entries.writeRaw(other.entries.bytes)
         span = other.span?.union(span) ?? span
         hidden.entries += other.hidden.entries
     }

@@ -89,47 +89,36 @@ public struct HistoryAggregate: Hashable, Sendable {
 }
 
 extension HistoryAggregate: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeArray(steps.sorted { $0.key < $1.key }) { packer, step in
-            packer.writeSection { packer in
-                packer.writeTimestamp(step.key)
-                packer.writeVarint(step.value.sampled)
-                step.value.stats.pack(into: &packer)
-            }
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeSections(steps.sorted { $0.key < $1.key }) { writer, step in
+                writer.writeTimestamp(step.key)
+                writer.writeVarint(step.value.sampled)
+                step.value.stats.pack(into: &writer)
         }
-        packer.writeArray(totals.sorted { $0.key < $1.key }) { packer, total in
-            packer.writeSection { packer in
-                packer.writeString(total.key)
-                packer.writeOptional(total.value.worstAt) { $0.writeTimestamp($1) }
-                packer.writeVarint(UInt64(clamping: total.value.worstRun.nanoseconds / 1000))
-                total.value.stats.pack(into: &packer)
-            }
+        writer.writeSections(totals.sorted { $0.key < $1.key }) { writer, total in
+                writer.writePackedText(total.key)
+                writer.writeOptional(total.value.worstAt) { $0.writeTimestamp($1) }
+                writer.writeVarint(UInt64(clamping: total.value.worstRun.nanoseconds / 1000))
+                total.value.stats.pack(into: &writer)
         }
-        errors.pack(into: &packer)
+        errors.pack(into: &writer)
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        let found = try unpacker.readArray { unpacker in
-            try unpacker.readSection {
-                (try $0.readTimestamp(), Step(sampled: try $0.readVarint(), stats: try HistoryStats(from: &$0)))
-            }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        let found = try reader.readSections(upTo: Limits.historyQuerySteps, "steps") { reader throws(WireError) in
+                (try reader.readTimestamp(), Step(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader)))
         }
-        let named = try unpacker.readArray { unpacker in
-            try unpacker.readSection { unpacker in
-                let name = try unpacker.readString()
+        let named = try reader.readSections(upTo: Limits.historyTotals + 1, "totals") { reader throws(WireError) in
+                let name = try reader.readPackedText()
                 var total = Total()
-                total.worstAt = try unpacker.readOptional { try $0.readTimestamp() }
-                total.worstRun = .microseconds(try unpacker.readSize(upTo: 1 << 50))
-                total.stats = try HistoryStats(from: &unpacker)
+                total.worstAt = try reader.readOptionalTimestamp()
+                total.worstRun = .microseconds(try reader.readSize(upTo: 1 << 50))
+                total.stats = try HistoryStats(from: &reader)
                 return (name, total)
-            }
-        }
-        guard found.count <= Limits.historyQuerySteps, named.count <= Limits.historyTotals + 1 else {
-            throw UnpackError()
         }
         steps = Dictionary(found) { first, _ in first }
         totals = Dictionary(named) { first, _ in first }
-        errors = try HistoryErrorCounts(from: &unpacker)
+        errors = try HistoryErrorCounts(from: &reader)
     }
 }
 

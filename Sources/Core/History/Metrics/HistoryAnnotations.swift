@@ -67,31 +67,27 @@ public struct HistoryAnnotations: Hashable, Sendable {
 }
 
 extension HistoryAnnotations: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeArray(all) { packer, annotation in
-            packer.writeSection { packer in
-                packer.writeSize(Int(annotation.kind.rawValue))
-                packer.writeString(annotation.key)
-                packer.writeString(annotation.text)
-                packer.writeTimestamp(annotation.at)
-                packer.writeArray(annotation.taskTypes) { $0.writeString($1) }
-                packer.writeTimestamp(annotation.seenAt)
-            }
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeSections(all) { writer, annotation in
+                writer.writeSize(Int(annotation.kind.rawValue))
+                writer.writePackedText(annotation.key)
+                writer.writePackedText(annotation.text)
+                writer.writeTimestamp(annotation.at)
+                writer.writeArray(annotation.taskTypes) { $0.writePackedText($1) }
+                writer.writeTimestamp(annotation.seenAt)
         }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        let annotations = try unpacker.readArray { unpacker in
-            try unpacker.readSection { unpacker -> HistoryAnnotation? in
+    public init(from reader: inout ByteReader) throws(WireError) {
+        let annotations = try reader.readSections(upTo: .max, "annotations") { reader throws(WireError) -> HistoryAnnotation? in
                 // Skips kinds that a later release added.
-                guard let kind = HistoryAnnotation.Kind(rawValue: try unpacker.readByte()) else { return nil }
+                guard let kind = HistoryAnnotation.Kind(rawValue: try reader.readUInt8()) else { return nil }
                 var annotation = HistoryAnnotation(
-                    kind, key: try unpacker.readString(), text: try unpacker.readString(),
-                    at: try unpacker.readTimestamp(),
-                    taskTypes: try unpacker.readArray { try $0.readString() })
-                annotation.seenAt = try unpacker.readTimestamp()
+                    kind, key: try reader.readPackedText(), text: try reader.readPackedText(),
+                    at: try reader.readTimestamp(),
+                    taskTypes: try reader.readArray(upTo: .max, "task types") { reader throws(WireError) in try reader.readPackedText() })
+                annotation.seenAt = try reader.readTimestamp()
                 return annotation
-            }
         }
         self.init(annotations.compactMap(\.self))
     }

@@ -57,33 +57,28 @@ public struct HistoryErrorCounts: Hashable, Sendable {
 }
 
 extension HistoryErrorCounts: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeArray(mostFrequent) { packer, error in
-            packer.writeSection { packer in
-                packer.writeVarint(UInt64(error.group))
-                packer.writeString(error.subject.taskType)
-                packer.writeString(error.subject.queue)
-                packer.writeString(error.cause)
-                packer.writeVarint(error.count)
-                packer.writeTimestamp(error.first)
-                packer.writeTimestamp(error.last)
-            }
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeSections(mostFrequent) { writer, error in
+                writer.writeVarint(UInt64(error.group))
+                writer.writePackedText(error.subject.taskType)
+                writer.writePackedText(error.subject.queue)
+                writer.writePackedText(error.cause)
+                writer.writeVarint(error.count)
+                writer.writeTimestamp(error.first)
+                writer.writeTimestamp(error.last)
         }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        let found = try unpacker.readArray { unpacker in
-            try unpacker.readSection { unpacker in
+    public init(from reader: inout ByteReader) throws(WireError) {
+        let found = try reader.readSections(upTo: Limits.historyErrors, "error groups") { reader throws(WireError) in
                 var error = HistoryErrorCount(
-                    group: UInt32(truncatingIfNeeded: try unpacker.readVarint()),
-                    subject: HistoryRow.Subject(taskType: try unpacker.readString(), queue: try unpacker.readString()),
-                    cause: try unpacker.readString(), count: try unpacker.readVarint(), at: try unpacker.readTimestamp()
+                    group: UInt32(truncatingIfNeeded: try reader.readVarint()),
+                    subject: HistoryRow.Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText()),
+                    cause: try reader.readPackedText(), count: try reader.readVarint(), at: try reader.readTimestamp()
                 )
-                error.last = try unpacker.readTimestamp()
+                error.last = try reader.readTimestamp()
                 return error
-            }
         }
-        guard found.count <= Limits.historyErrors else { throw UnpackError() }
         for error in found { add(error) }
     }
 }

@@ -43,21 +43,21 @@ public struct HistoryQuery: Hashable, Sendable {
 }
 
 extension HistoryQuery: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeTimestamp(from)
-        packer.writeTimestamp(until)
-        packer.writeVarint(UInt64(step.rawValue))
-        for text in [taskType, queue, by?.rawValue] { packer.writeOptional(text) { $0.writeString($1) } }
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeTimestamp(from)
+        writer.writeTimestamp(until)
+        writer.writeVarint(UInt64(step.rawValue))
+        for text in [taskType, queue, by?.rawValue] { writer.writeOptional(text) { $0.writePackedText($1) } }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        let (from, until) = (try unpacker.readTimestamp(), try unpacker.readTimestamp())
-        guard let step = HistoryStep(rawValue: Int64(try unpacker.readSize())) else { throw UnpackError() }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        let (from, until) = (try reader.readTimestamp(), try reader.readTimestamp())
+        guard let step = HistoryStep(rawValue: Int64(try reader.readSize())) else { throw .invalid("step") }
         self.init(from: from, until: until, step: step)
-        taskType = try unpacker.readOptional { try $0.readString() }
-        queue = try unpacker.readOptional { try $0.readString() }
-        by = try unpacker.readOptional { try $0.readString() }.flatMap { Dimension(rawValue: $0) }
-        guard steps <= Limits.historyQuerySteps else { throw UnpackError() }
+        taskType = try reader.readOptionalPackedText()
+        queue = try reader.readOptionalPackedText()
+        by = try reader.readOptionalPackedText().flatMap { Dimension(rawValue: $0) }
+        guard steps <= Limits.historyQuerySteps else { throw .tooLarge("steps") }
     }
 }
 
@@ -71,14 +71,14 @@ public struct HistoryAggregateRequest: Hashable, Packable {
         self.files = files
     }
 
-    public func pack(into packer: inout Packer) {
-        query.pack(into: &packer)
-        packer.writeArray(files) { $1.pack(into: &$0) }
+    public func pack(into writer: inout ByteWriter) {
+        query.pack(into: &writer)
+        writer.writeArray(files) { $1.pack(into: &$0) }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        query = try HistoryQuery(from: &unpacker)
-        files = try unpacker.readArray { try HistorySegmentFile(from: &$0) }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        query = try HistoryQuery(from: &reader)
+        files = try reader.readPackedArray(of: HistorySegmentFile.self)
     }
 }
 

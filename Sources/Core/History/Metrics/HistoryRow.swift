@@ -60,34 +60,29 @@ public struct HistoryRow: Hashable, Sendable {
 }
 
 extension HistoryRow: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeTimestamp(at)
-        packer.writeVarint(sampled)
-        packer.writeArray(stats.sorted { $0.key < $1.key }) { packer, cell in
-            packer.writeSection { packer in
-                packer.writeString(cell.key.taskType)
-                packer.writeString(cell.key.queue)
-                cell.value.pack(into: &packer)
-            }
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeTimestamp(at)
+        writer.writeVarint(sampled)
+        writer.writeSections(stats.sorted { $0.key < $1.key }) { writer, cell in
+                writer.writePackedText(cell.key.taskType)
+                writer.writePackedText(cell.key.queue)
+                cell.value.pack(into: &writer)
         }
-        errors.pack(into: &packer)
+        errors.pack(into: &writer)
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) { try self.init(from: &unpacker) { _ in true } }
+    public init(from reader: inout ByteReader) throws(WireError) { try self.init(from: &reader) { _ in true } }
 
     /// Decodes a row, skipping the statistics of subjects that `isWanted` rejects.
-    init(from unpacker: inout Unpacker, only isWanted: (Subject) -> Bool) throws(UnpackError) {
-        self.init(at: try unpacker.readTimestamp())
-        sampled = try unpacker.readVarint()
-        let cells = try unpacker.readArray { unpacker in
-            try unpacker.readSection { unpacker -> (Subject, HistoryStats)? in
-                let subject = Subject(taskType: try unpacker.readString(), queue: try unpacker.readString())
-                return isWanted(subject) ? (subject, try HistoryStats(from: &unpacker)) : nil
-            }
+    init(from reader: inout ByteReader, only isWanted: (Subject) -> Bool) throws(WireError) {
+        self.init(at: try reader.readTimestamp())
+        sampled = try reader.readVarint()
+        let cells = try reader.readSections(upTo: Limits.historySubjects + 1, "subjects") { reader throws(WireError) -> (Subject, HistoryStats)? in
+                let subject = Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText())
+                return isWanted(subject) ? (subject, try HistoryStats(from: &reader)) : nil
         }
-        guard cells.count <= Limits.historySubjects + 1 else { throw UnpackError() }
         for case (let subject, let cell)? in cells { stats[subject] = cell }
-        errors = try HistoryErrorCounts(from: &unpacker)
+        errors = try HistoryErrorCounts(from: &reader)
     }
 }
 

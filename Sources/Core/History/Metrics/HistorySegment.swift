@@ -61,14 +61,14 @@ public struct HistorySegmentFile: Hashable, Sendable {
 }
 
 extension HistorySegmentFile: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeString(name)
-        packer.writeSize(size)
+    public func pack(into writer: inout ByteWriter) {
+        writer.writePackedText(name)
+        writer.writeSize(size)
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        guard let file = HistorySegmentFile(name: try unpacker.readString(), size: try unpacker.readSize()) else {
-            throw UnpackError()
+    public init(from reader: inout ByteReader) throws(WireError) {
+        guard let file = HistorySegmentFile(name: try reader.readPackedText(), size: try reader.readSize()) else {
+            throw .invalid("segment file")
         }
         self = file
     }
@@ -102,18 +102,18 @@ public struct HistoryInventory: Hashable, Sendable {
 }
 
 extension HistoryInventory: Packable {
-    public func pack(into packer: inout Packer) {
-        packer.writeVarint(process)
-        packer.writeArray(files) { $1.pack(into: &$0) }
-        annotations.pack(into: &packer)
-        packer.writeOptional(knownSince) { $0.writeTimestamp($1) }
+    public func pack(into writer: inout ByteWriter) {
+        writer.writeVarint(process)
+        writer.writeArray(files) { $1.pack(into: &$0) }
+        annotations.pack(into: &writer)
+        writer.writeOptional(knownSince) { $0.writeTimestamp($1) }
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        process = try unpacker.readVarint()
-        files = try unpacker.readArray { try HistorySegmentFile(from: &$0) }
-        annotations = try HistoryAnnotations(from: &unpacker)
-        knownSince = try unpacker.readOptional { try $0.readTimestamp() }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        process = try reader.readVarint()
+        files = try reader.readPackedArray(of: HistorySegmentFile.self)
+        annotations = try HistoryAnnotations(from: &reader)
+        knownSince = try reader.readOptionalTimestamp()
     }
 }
 
@@ -122,6 +122,6 @@ public struct HistorySegmentChunk: Hashable, Packable {
     public var bytes: [UInt8]
 
     public init(_ bytes: [UInt8]) { self.bytes = bytes }
-    public func pack(into packer: inout Packer) { packer.writeBytes(bytes) }
-    public init(from unpacker: inout Unpacker) throws(UnpackError) { bytes = try unpacker.readBytes() }
+    public func pack(into writer: inout ByteWriter) { writer.writeByteString(bytes) }
+    public init(from reader: inout ByteReader) throws(WireError) { bytes = try reader.readByteString(upTo: .max, "segment chunk") }
 }

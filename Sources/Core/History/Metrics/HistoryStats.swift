@@ -47,55 +47,54 @@ public struct HistoryStats: Hashable, Sendable {
 }
 
 extension HistoryStats: Packable {
-    public func pack(into packer: inout Packer) {
+    public func pack(into writer: inout ByteWriter) {
         for count in [
             accepted, started, completed, failed, cancelled, expired, failedAttempts, timedOut, interrupted,
             waitingMinutes,
-        ] { packer.writeVarint(count) }
-        packer.writeDuration(longestWait)
-        packer.writeBool(isPaused)
-        packer.writeDurationSketch(waits)
-        packer.writeDurationSketch(runs)
+        ] { writer.writeVarint(count) }
+        writer.writeMilliseconds(longestWait)
+        writer.writeBool(isPaused)
+        writer.writePackedSketch(waits)
+        writer.writePackedSketch(runs)
     }
 
-    public init(from unpacker: inout Unpacker) throws(UnpackError) {
-        accepted = try unpacker.readVarint()
-        started = try unpacker.readVarint()
-        completed = try unpacker.readVarint()
-        failed = try unpacker.readVarint()
-        cancelled = try unpacker.readVarint()
-        expired = try unpacker.readVarint()
-        failedAttempts = try unpacker.readVarint()
-        timedOut = try unpacker.readVarint()
-        interrupted = try unpacker.readVarint()
-        waitingMinutes = try unpacker.readVarint()
-        longestWait = try unpacker.readDuration()
-        isPaused = try unpacker.readBool()
-        waits = try unpacker.readDurationSketch()
-        runs = try unpacker.readDurationSketch()
+    public init(from reader: inout ByteReader) throws(WireError) {
+        accepted = try reader.readVarint()
+        started = try reader.readVarint()
+        completed = try reader.readVarint()
+        failed = try reader.readVarint()
+        cancelled = try reader.readVarint()
+        expired = try reader.readVarint()
+        failedAttempts = try reader.readVarint()
+        timedOut = try reader.readVarint()
+        interrupted = try reader.readVarint()
+        waitingMinutes = try reader.readVarint()
+        longestWait = try reader.readMilliseconds()
+        isPaused = try reader.readBool()
+        waits = try reader.readPackedSketch()
+        runs = try reader.readPackedSketch()
     }
 }
 
-extension Packer {
-    /// Writes a duration in milliseconds.
-    mutating func writeDuration(_ value: Duration) { writeVarint(UInt64(clamping: min(value.milliseconds, 1 << 40))) }
+extension ByteWriter {
+    fileprivate mutating func writeMilliseconds(_ value: Duration) { writeVarint(UInt64(clamping: min(value.milliseconds, 1 << 40))) }
 
     /// Writes the index of the first non-empty bucket, followed by the counts from that bucket on.
-    fileprivate mutating func writeDurationSketch(_ value: DurationSketch) {
+    fileprivate mutating func writePackedSketch(_ value: DurationSketch) {
         let rest = value.counts.drop { $0 == 0 }
         writeSize(rest.startIndex)
         writeArray(rest) { $0.writeVarint(UInt64($1)) }
     }
 }
 
-extension Unpacker {
-    mutating func readDuration() throws(UnpackError) -> Duration { .milliseconds(try readSize()) }
+extension ByteReader {
+    fileprivate mutating func readMilliseconds() throws(WireError) -> Duration { .milliseconds(try readSize()) }
 
-    fileprivate mutating func readDurationSketch() throws(UnpackError) -> DurationSketch {
+    fileprivate mutating func readPackedSketch() throws(WireError) -> DurationSketch {
         let first = try readSize(upTo: DurationSketch.bucketCount)
         var counts = [UInt32](repeating: 0, count: first + (try readSize(upTo: DurationSketch.bucketCount)))
         for bucket in first..<counts.count { counts[bucket] = UInt32(clamping: try readVarint()) }
-        guard let sketch = DurationSketch(counts: counts) else { throw UnpackError() }
+        guard let sketch = DurationSketch(counts: counts) else { throw .invalid("duration sketch") }
         return sketch
     }
 }

@@ -135,8 +135,8 @@ public struct HistoryStore: Sendable {
     {
         guard let bytes = try directory.read(file.name, from: 0, count: Limits.historyBytes) else { return nil }
         return Blocks.validBodyRanges(in: bytes).compactMap { body in
-            var unpacker = Unpacker(bytes, in: body)
-            return try? HistoryRow(from: &unpacker, only: isWanted)  // Dropped: a corrupt row is a gap in the history.
+            var reader = ByteReader(bytes[body])
+            return try? HistoryRow(from: &reader, only: isWanted)  // Dropped: a corrupt row is a gap in the history.
         }
     }
 

@@ -67,13 +67,11 @@ extension ByteReader {
         case 5:
             .copyRecords(
                 try readLedgerID(), try readCopyPurpose(),
-                try readArray(upTo: Limits.readablePartCount, "records") { (reader) throws(WireError) in
-                    try reader.readTaskRecord()
-                })
+                try readTaskRecords(upTo: Limits.readablePartCount, "records"))
         case 6:
             .copyEnds(
                 try readLedgerID(), try readCopyPurpose(), committed: try readVarint(),
-                evictedUpTo: try readOptional { reader throws(WireError) in try reader.readTaskID() },
+                evictedUpTo: try readOptionalTaskID(),
                 counts: try readTrailingTaskCounts())
         case 7: .dropped(try readLedgerID())
         case 8: .opened

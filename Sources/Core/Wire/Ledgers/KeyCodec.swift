@@ -85,6 +85,10 @@ extension ByteReader {
         return key
     }
 
+    mutating func readOptionalKey(_ field: String) throws(WireError) -> String? {
+        try readBool() ? try readKey(field) : nil
+    }
+
     public mutating func readBodyDigest() throws(WireError) -> BodyDigest {
         BodyDigest(high: try readUInt64(), low: try readUInt64())
     }
@@ -93,7 +97,7 @@ extension ByteReader {
         let binding = KeyBinding(
             name: KeyName(
                 key: try readKey("idempotency key"),
-                orderingKey: try readOptional { reader throws(WireError) in try reader.readKey("ordering key") }),
+                orderingKey: try readOptionalKey("ordering key")),
             body: try readBodyDigest(), task: try readTaskID(), expiresAt: try readInstant())
         try skipFields()
         return binding
@@ -122,13 +126,11 @@ extension ByteReader {
     public mutating func readKeyedRequest() throws(WireError) -> KeyedRequest {
         let request = KeyedRequest(
             home: try readLedgerID(),
-            ids: try readArray(upTo: Limits.batchTasks, "ids") { reader throws(WireError) in try reader.readTaskID() },
+            ids: try readTaskIDs(upTo: Limits.batchTasks, "ids"),
             isResend: try readArray(upTo: Limits.batchTasks, "repetitions") { reader throws(WireError) in
                 try reader.readBool()
             },
-            specs: try readArray(upTo: Limits.batchTasks, "tasks") { reader throws(WireError) in
-                try reader.readTaskSpec()
-            })
+            specs: try readTaskSpecs(upTo: Limits.batchTasks, "tasks"))
         guard request.ids.count == request.specs.count, request.isResend.count == request.specs.count else {
             throw .invalid("tasks with keys")
         }
@@ -142,9 +144,7 @@ extension ByteReader {
                 try readArray(upTo: Limits.batchTasks, "decisions") { reader throws(WireError) in
                     try reader.readKeyedDecision()
                 },
-                holders: try readArray(upTo: Limits.replicas, "holders") { reader throws(WireError) in
-                    try reader.readNodeName()
-                })
+                holders: try readNodeNames(upTo: Limits.replicas, "holders"))
         case 2: .notHome
         case 3: .moving
         case 4: Self.fullReply(try readVarint32("seconds"))

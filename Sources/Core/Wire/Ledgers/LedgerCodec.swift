@@ -111,10 +111,8 @@ extension ByteReader {
             ledger: try readLedgerID(), term: try readTerm(), number: try readVarint(), isFirst: try readBool(),
             isLast: try readBool(),
             position: try readLogPosition(),
-            records: try readArray(upTo: Limits.readablePartCount, "records") { (reader) throws(WireError) in
-                try reader.readTaskRecord()
-            }, keys: try readKeyBindings(), committed: try readVarint(),
-            evictedUpTo: try readOptional { reader throws(WireError) in try reader.readTaskID() },
+            records: try readTaskRecords(upTo: Limits.readablePartCount, "records"), keys: try readKeyBindings(), committed: try readVarint(),
+            evictedUpTo: try readOptionalTaskID(),
             evictedCounts: try readTrailingTaskCounts())
     }
 

@@ -125,9 +125,7 @@ extension ByteReader {
             case (3, .retried(let id, let run, let enqueuedAt, let at, _)):
                 let timing = RunTiming(
                     due: try reader.readOptionalInstant(), expires: try reader.readOptionalInstant(),
-                    expiry: try reader.readOptional { reader throws(WireError) in
-                        try reader.readPeriodMilliseconds("expiry")
-                    })
+                    expiry: try reader.readOptionalPeriodMilliseconds("expiry"))
                 entry.event = .retried(id, run: run, enqueuedAt: enqueuedAt, at: at, timing: timing)
             default: return false
             }
@@ -148,7 +146,7 @@ extension ByteReader {
         case 5:
             .failed(
                 try readTaskID(), try readBoundedFencingToken(), try readTaskFailure(),
-                by: try readOptional { (reader) throws(WireError) in try reader.readNodeName() },
+                by: try readOptionalNodeName(),
                 at: try readTimestamp())
         case 6:
             .rescheduled(
@@ -173,7 +171,7 @@ extension ByteReader {
         case 24:
             .workflowEnded(
                 try readTaskID(), try readFinalStatus(),
-                try readOptional { (reader) throws(WireError) in try reader.readTaskFailure() }, at: try readTimestamp()
+                try readOptionalTaskFailure(), at: try readTimestamp()
             )
         case 40: .restored(try readTaskRecord())
         case 15: .keysBound(try readKeyBindings())

@@ -57,7 +57,7 @@ extension ByteReader {
     public mutating func readCancelAllReply() throws(WireError) -> CancelAllReply {
         CancelAllReply(
             cancelled: try readVarint(), requested: try readVarint(),
-            stoppedAt: try readOptional { reader throws(WireError) in try reader.readTaskID() },
+            stoppedAt: try readOptionalTaskID(),
             isCommitted: try readBool(),
             covered: try readTrailingCoveredLedgers())
     }

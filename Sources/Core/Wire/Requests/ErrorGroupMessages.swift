@@ -71,9 +71,7 @@ extension ByteReader {
             id: ErrorGroupID(rawValue: try readUInt32()), taskType: try readString(upTo: Limits.nameBytes, "task type"),
             type: try readString(upTo: Limits.nameBytes, "error"),
             cause: try readString(upTo: Limits.causeBytes, "cause"),
-            location: try readOptional { reader throws(WireError) in
-                try reader.readString(upTo: Limits.fullSourceLocationBytes, "place")
-            },
+            location: try readOptionalString(upTo: Limits.fullSourceLocationBytes, "place"),
             sample: try readTaskID(), first: try readTimestamp(), last: try readTimestamp())
         (group.failed, group.retrying, group.attempts) = (try readVarint(), try readVarint(), try readVarint())
         for _ in 0..<(try readCount(upTo: Limits.errorMinutes, "minutes")) {
@@ -115,9 +113,7 @@ extension ByteReader {
     mutating func readWaitingTasks() throws(WireError) -> WaitingTasks {
         WaitingTasks(
             queue: try readString(upTo: Limits.nameBytes, "queue"),
-            type: try readOptional { reader throws(WireError) in
-                try reader.readString(upTo: Limits.nameBytes, "task type")
-            },
+            type: try readOptionalString(upTo: Limits.nameBytes, "task type"),
             reason: try readWaitReason(), count: try readVarint())
     }
 

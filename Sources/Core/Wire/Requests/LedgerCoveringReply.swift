@@ -17,7 +17,7 @@ extension ByteWriter {
 
 extension ByteReader {
     mutating func readCoveredLedgers() throws(WireError) -> Set<LedgerID> {
-        Set(try readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in try reader.readLedgerID() })
+        Set(try readLedgerIDs(upTo: Limits.ledgers, "ledgers"))
     }
 
     /// Reads the trailing fields of a message whose only numbered field is the set of covered ledgers.

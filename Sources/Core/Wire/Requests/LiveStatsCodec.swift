@@ -72,7 +72,7 @@ extension ByteReader {
             NodeLiveStats.Queue(
                 name: try reader.readString(upTo: Limits.nameBytes, "queue"), ready: try reader.readVarint(),
                 running: try reader.readVarint(),
-                oldestAge: try reader.readOptional { reader throws(WireError) in try reader.readDuration() })
+                oldestAge: try reader.readOptionalDuration())
         }
         stats.ledgers = try readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
             NodeLiveStats.Ledger(id: try reader.readLedgerID(), unfinished: try reader.readVarint())

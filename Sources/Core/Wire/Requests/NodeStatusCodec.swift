@@ -109,7 +109,7 @@ extension ByteReader {
                     reader throws(WireError) in
                     NodeStatus.Breaker(
                         taskType: try reader.readTaskType(),
-                        cooldown: try reader.readOptional { reader throws(WireError) in try reader.readDuration() },
+                        cooldown: try reader.readOptionalDuration(),
                         queues: try reader.readArray(upTo: Limits.heldQueues, "held queues") {
                             reader throws(WireError) in
                             try reader.readSettingName("held queue")
@@ -127,10 +127,7 @@ extension ByteReader {
                     try reader.readTypeStats()
                 }
             case 6:
-                status.warnings = try reader.readArray(upTo: Limits.nodeWarnings, "complaints") {
-                    reader throws(WireError) in
-                    try reader.readString(upTo: Limits.reasonBytes, "complaint")
-                }
+                status.warnings = try reader.readStrings(upTo: Limits.nodeWarnings, "complaints", eachUpTo: Limits.reasonBytes, "complaint")
             case 9: status.registryProblem = try reader.readString(upTo: Limits.reasonBytes, "Redis error")
             case 5:
                 status.keys = NodeStatus.Keys(
@@ -160,10 +157,7 @@ extension ByteReader {
                 }
                 for index in status.ledgers.indices { status.ledgers[index].counts = try reader.readTaskCounts() }
             case 13:
-                status.newTypes = try reader.readArray(upTo: Limits.servedTypes, "new types") {
-                    reader throws(WireError) in
-                    try reader.readString(upTo: Limits.nameBytes, "task type")
-                }
+                status.newTypes = try reader.readStrings(upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")
             default: return false
             }
             return true
@@ -179,9 +173,7 @@ extension ByteReader {
             busy: try readArray(upTo: Limits.busySlots, "busy slots") { reader throws(WireError) in
                 try reader.readBusySlot()
             },
-            taskTypes: try readArray(upTo: Limits.servedTypes, "task types") { reader throws(WireError) in
-                try reader.readString(upTo: Limits.nameBytes, "task type")
-            }, completed: try readVarint(), failed: try readVarint(), duplicatesDiscarded: try readVarint(),
+            taskTypes: try readStrings(upTo: Limits.servedTypes, "task types", eachUpTo: Limits.nameBytes, "task type"), completed: try readVarint(), failed: try readVarint(), duplicatesDiscarded: try readVarint(),
             stolen: try readVarint(),
             unwrittenResults: try readVarint(),
             isRegistryConnected: try readOptional { reader throws(WireError) in try reader.readBool() },
@@ -201,7 +193,7 @@ extension ByteReader {
         NodeStatus.Disk(
             journalBytes: try readVarint(), isFull: try readBool(),
             sync: try readString(upTo: Limits.nameBytes, "sync"),
-            sinceSync: try readOptional { reader throws(WireError) in try reader.readDuration() },
+            sinceSync: try readOptionalDuration(),
             worstSync: try readDuration())
     }
 
@@ -215,9 +207,7 @@ extension ByteReader {
     private mutating func readReadiness() throws(WireError) -> NodeStatus.Readiness {
         NodeStatus.Readiness(
             mayStart: try readBool(), reachesMajority: try readBool(),
-            notReadyReason: try readOptional { reader throws(WireError) in
-                try reader.readString(upTo: Limits.reasonBytes, "reason")
-            })
+            notReadyReason: try readOptionalString(upTo: Limits.reasonBytes, "reason"))
     }
 
     private mutating func readLedgerCounts() throws(WireError) -> [NodeStatus.Ledger] {
@@ -242,7 +232,7 @@ extension ByteReader {
         guard counts.count == TaskStatus.allCases.count else { throw .invalid("depth") }
         return NodeStatus.Queue(
             name: name, counts: counts,
-            oldestAge: try readOptional { (reader) throws(WireError) in try reader.readDuration() },
+            oldestAge: try readOptionalDuration(),
             statistics: try readOptional { (reader) throws(WireError) in try reader.readQueueStatistics() })
     }
 

@@ -225,11 +225,9 @@ extension ByteReader {
         }
         var request = ListRequest(
             statuses: try readUInt8(), queue: try readOptional(name), taskType: try readOptional(name),
-            age: try readOptional { reader throws(WireError) in try reader.readDuration() },
-            error: try readOptional { reader throws(WireError) in
-                try reader.readString(upTo: Limits.errorFilterBytes, "error")
-            },
-            before: try readOptional { reader throws(WireError) in try reader.readTaskID() }, limit: try readUInt32(),
+            age: try readOptionalDuration(),
+            error: try readOptionalString(upTo: Limits.errorFilterBytes, "error"),
+            before: try readOptionalTaskID(), limit: try readUInt32(),
             listsWorkflows: try readBool(), schedule: try readScheduleName())
         try readListRequestFields(&request)
         return request
@@ -245,17 +243,15 @@ extension ByteReader {
         default: throw .invalid("cancel reply")
         }
         return CancelReply(
-            decision: decision, record: try readOptional { reader throws(WireError) in try reader.readTaskRecord() })
+            decision: decision, record: try readOptionalTaskRecord())
     }
 
     public mutating func readForwardReply() throws(WireError) -> ForwardReply {
         switch try readUInt8() {
         case 1:
             .accepted(
-                try readArray(upTo: Limits.batchTasks, "ids") { reader throws(WireError) in try reader.readTaskID() },
-                holders: try readArray(upTo: Limits.members, "holders") { reader throws(WireError) in
-                    try reader.readNodeName()
-                })
+                try readTaskIDs(upTo: Limits.batchTasks, "ids"),
+                holders: try readNodeNames(upTo: Limits.members, "holders"))
         case 2: .full(fitting: try readVarint32("fitting tasks"), retryAfter: try readVarint32("seconds"))
         case 3: .unavailable
         case 5: .queueFull(fitting: try readUInt32())

@@ -142,9 +142,7 @@ extension ByteReader {
                 request.text = try reader.readString(upTo: Limits.searchedTextBytes, "text")
                 request.readsPayloads = try reader.readBool()
             case 5:
-                request.ids = try reader.readArray(upTo: Limits.listedIDs, "ids") { reader throws(WireError) in
-                    try reader.readTaskID()
-                }
+                request.ids = try reader.readTaskIDs(upTo: Limits.listedIDs, "ids")
             case 6:
                 request.waiting = try reader.readWaitReason()
                 for _ in 0..<(try reader.readCount(upTo: Limits.unservedKinds, "unserved")) {
@@ -167,9 +165,7 @@ extension ByteReader {
 
     public mutating func readListReply() throws(WireError) -> ListReply {
         var reply = ListReply(
-            tasks: try readArray(upTo: Limits.pageTasks + 1, "tasks") { reader throws(WireError) in
-                try reader.readTaskRecord()
-            })
+            tasks: try readTaskRecords(upTo: Limits.pageTasks + 1, "tasks"))
         try readFields(isLast: true) { reader, number throws(WireError) in
             switch number {
             case 1: reply.stoppedAt = try reader.readTaskID()
@@ -193,12 +189,8 @@ extension ByteReader {
         let searched = Int(try readBoundedVarint(upTo: UInt64(Int32.max), "dead letters"))
         let groups = try readArray(upTo: 2 * Limits.deadLetterGroups + 1, "groups") { reader throws(WireError) in
             let likeness = DeadLetterGroup.Signature(
-                error: try reader.readOptional { reader throws(WireError) in
-                    try reader.readString(upTo: Limits.nameBytes, "error")
-                },
-                message: try reader.readOptional { reader throws(WireError) in
-                    try reader.readString(upTo: Limits.errorFilterBytes, "pattern")
-                })
+                error: try reader.readOptionalString(upTo: Limits.nameBytes, "error"),
+                message: try reader.readOptionalString(upTo: Limits.errorFilterBytes, "pattern"))
             let group = DeadLetterGroup(
                 likeness, count: Int(try reader.readBoundedVarint(upTo: UInt64(Int32.max), "dead letters")),
                 queues: try reader.readGroupNames(), taskTypes: try reader.readGroupNames(),
@@ -212,9 +204,7 @@ extension ByteReader {
 
     mutating func readGroupNames() throws(WireError) -> Set<String> {
         Set(
-            try readArray(upTo: Limits.namesPerGroup, "names") { reader throws(WireError) in
-                try reader.readString(upTo: Limits.nameBytes, "name")
-            })
+            try readStrings(upTo: Limits.namesPerGroup, "names", eachUpTo: Limits.nameBytes, "name"))
     }
 
     public mutating func readNodeAdminRequest() throws(WireError) -> NodeAdminRequest {
@@ -224,7 +214,7 @@ extension ByteReader {
         case 3:
             .log(
                 try readString(upTo: Limits.nameBytes, "level"),
-                for: try readOptional { reader throws(WireError) in try reader.readDuration() })
+                for: try readOptionalDuration())
         case 4: .dismiss(try readMemberID())
         default: throw .invalid("order")
         }

@@ -173,11 +173,9 @@ extension ByteReader {
         var inspection: TaskInspection? = try readOptional { reader throws(WireError) in
             TaskInspection(
                 record: try reader.readTaskRecord(),
-                accepter: try reader.readOptional { reader throws(WireError) in try reader.readNodeName() },
+                accepter: try reader.readOptionalNodeName(),
                 cause: try reader.readWaitCause(),
-                notReadyReason: try reader.readOptional { reader throws(WireError) in
-                    try reader.readString(upTo: Limits.reasonBytes, "reason")
-                })
+                notReadyReason: try reader.readOptionalString(upTo: Limits.reasonBytes, "reason"))
         }
         try readFields(isLast: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
@@ -220,9 +218,7 @@ extension ByteReader {
                 task: task,
                 change: .change(
                     priority: try readOptional { reader throws(WireError) in try reader.readPriority() },
-                    delay: try readOptional { reader throws(WireError) in
-                        try reader.readBoundedVarint(upTo: UInt64(Limits.horizonSeconds) * 1000, "delay")
-                    }))
+                    delay: try readOptionalBoundedVarint(upTo: UInt64(Limits.horizonSeconds) * 1000, "delay")))
         case 2: return TaskChangeRequest(task: task, change: .retry)
         case 3: return TaskChangeRequest(task: task, change: .purge)
         case 4:
@@ -245,7 +241,7 @@ extension ByteReader {
     public mutating func readTaskChangeReply() throws(WireError) -> TaskChangeReply {
         guard let decision = TaskChangeDecision(rawValue: try readUInt8()) else { throw .invalid("decision") }
         return TaskChangeReply(
-            decision: decision, record: try readOptional { reader throws(WireError) in try reader.readTaskRecord() })
+            decision: decision, record: try readOptionalTaskRecord())
     }
 
     public mutating func readDeadLetterChangeRequest() throws(WireError) -> DeadLetterChangeRequest {

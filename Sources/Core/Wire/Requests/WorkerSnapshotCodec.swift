@@ -37,20 +37,20 @@ extension ByteReader {
             name: try readNodeName(), taskTypes: try readNames(upTo: Limits.reportedWorkerTypes, "task types"),
             queues: try readNames(upTo: Limits.reportedWorkerTypes, "queues"), limit: try readVarint32("tasks"),
             isStopping: try readBool(),
-            pollingFor: try readOptional { reader throws(WireError) in try reader.readDuration() },
+            pollingFor: try readOptionalDuration(),
             sinceLastContact: try readDuration(), isNameShared: try readBool())
         worker.info.host = try readWorkerInfoText()
         worker.info.app = try readWorkerInfoText()
         worker.info.library = try readWorkerInfoText()
-        worker.info.process = try readOptional { reader throws(WireError) in try reader.readVarint32("process") }
-        worker.info.slots = try readOptional { reader throws(WireError) in try reader.readVarint32("slots") }
-        worker.info.stuck = try readOptional { reader throws(WireError) in try reader.readVarint32("stuck slots") }
+        worker.info.process = try readOptionalVarint32("process")
+        worker.info.slots = try readOptionalVarint32("slots")
+        worker.info.stuck = try readOptionalVarint32("stuck slots")
         try skipFields()
         return worker
     }
 
     private mutating func readWorkerInfoText() throws(WireError) -> String? {
-        try readOptional { reader throws(WireError) in try reader.readString(upTo: Limits.workerInfoBytes, "card") }
+        try readOptionalString(upTo: Limits.workerInfoBytes, "card")
     }
 
     private mutating func readNames(upTo limit: Int, _ field: String) throws(WireError) -> [String] {

@@ -60,9 +60,7 @@ extension ByteWriter {
 
 extension ByteReader {
     mutating func readDependencies() throws(WireError) -> TaskDependencies {
-        let parents = try readArray(upTo: Limits.dependencies, "dependencies") { reader throws(WireError) in
-            try reader.readTaskID()
-        }
+        let parents = try readTaskIDs(upTo: Limits.dependencies, "dependencies")
         guard !parents.isEmpty else { return .none }
         guard let policy = TaskDependencies.FailurePolicy(rawValue: try readUInt8()) else {
             throw .invalid("policy of dependencies")
@@ -78,15 +76,17 @@ extension ByteReader {
         guard let end = ParentOutcome.End(rawValue: try readUInt8()) else { throw .invalid("dependency status") }
         return ParentOutcome(
             end: end,
-            result: try readOptional { reader throws(WireError) in
-                try reader.readByteString(upTo: Limits.parentResultBytes, "result of a parent")
-            }, resultBytes: try readVarint32("bytes of a parent's result"),
-            failure: try readOptional { reader throws(WireError) in try reader.readTaskFailure() })
+            result: try readOptionalByteString(upTo: Limits.parentResultBytes, "result of a parent"), resultBytes: try readVarint32("bytes of a parent's result"),
+            failure: try readOptionalTaskFailure())
+    }
+
+    mutating func readOptionalParentOutcome() throws(WireError) -> ParentOutcome? {
+        try readBool() ? try readParentOutcome() : nil
     }
 
     mutating func readParentOutcomes() throws(WireError) -> [ParentOutcome?] {
         try readArray(upTo: Limits.dependencies, "dependency results") { reader throws(WireError) in
-            try reader.readOptional { reader throws(WireError) in try reader.readParentOutcome() }
+            try reader.readOptionalParentOutcome()
         }
     }
 

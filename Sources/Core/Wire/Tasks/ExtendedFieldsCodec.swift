@@ -166,18 +166,12 @@ extension ByteReader {
     }
 
     private mutating func readGroupJoin() throws(WireError) -> TaskSpec.Join {
-        let group = try readOptional { reader throws(WireError) in
-            try reader.readString(upTo: Limits.nameBytes, "group")
-        }
+        let group = try readOptionalString(upTo: Limits.nameBytes, "group")
         guard let policy = TaskDependencies.FailurePolicy(rawValue: try readUInt8()) else {
             throw .invalid("policy of a join")
         }
         return TaskSpec.Join(
             group: group, onFailure: policy, timeoutMilliseconds: try readOptionalPeriodMilliseconds("join timeout"))
-    }
-
-    private mutating func readOptionalPeriodMilliseconds(_ field: String) throws(WireError) -> UInt64? {
-        try readOptional { reader throws(WireError) in try reader.readPeriodMilliseconds(field) }
     }
 
     mutating func readRareField(_ number: UInt64, of record: inout TaskRecord) throws(WireError) -> Bool {
@@ -206,10 +200,8 @@ extension ByteReader {
         try readArray(upTo: Limits.awaited, "awaited tasks") { reader throws(WireError) in
             Awaited(
                 id: try reader.readTaskID(),
-                signal: try reader.readOptional { reader throws(WireError) in
-                    try reader.readString(upTo: Limits.signalBytes, "signal")
-                },
-                outcome: try reader.readOptional { reader throws(WireError) in try reader.readParentOutcome() },
+                signal: try reader.readOptionalString(upTo: Limits.signalBytes, "signal"),
+                outcome: try reader.readOptionalParentOutcome(),
                 isOpen: try reader.readBool())
         }
     }
@@ -235,9 +227,7 @@ extension ByteReader {
                 change.expiry = .init(
                     at: try reader.readInstant(), afterSubmission: try reader.readPeriodMilliseconds("expiry"))
             case 6:
-                change.staleParents = try reader.readArray(upTo: Limits.dependencies, "dependencies") {
-                    reader throws(WireError) in try reader.readTaskID()
-                }
+                change.staleParents = try reader.readTaskIDs(upTo: Limits.dependencies, "dependencies")
             case 7: change.binding = try reader.readKeyBinding()
             case 8: change.removesExpiry = try reader.readBool()
             case 9: change.resultTTL = try reader.readPeriodMilliseconds("lifetime of a signal")
@@ -255,8 +245,8 @@ extension ByteReader {
                 parents: try reader.readArray(upTo: Limits.pageTasks, "parents") { reader throws(WireError) in
                     PagedParent(
                         id: try reader.readTaskID(), ref: try reader.readString(upTo: Limits.readableRefBytes, "ref"),
-                        outcome: try reader.readOptional { reader throws(WireError) in try reader.readParentOutcome() })
-                }, next: try reader.readOptional { reader throws(WireError) in try reader.readTaskID() })
+                        outcome: try reader.readOptionalParentOutcome())
+                }, next: try reader.readOptionalTaskID())
         }
     }
 }

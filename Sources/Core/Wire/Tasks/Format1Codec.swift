@@ -11,17 +11,15 @@ extension ByteReader {
             priority: try readPriority(), queue: try readTaskQueueName(), retry: try readRetryPolicy(),
             timeout: try readTimeout(),
             delay: try readPeriodMilliseconds("delay"),
-            expiry: try readOptional { (reader) throws(WireError) in try reader.readPeriodMilliseconds("expiry") },
+            expiry: try readOptionalPeriodMilliseconds("expiry"),
             delivery: try readDelivery(), resultTTL: try readPeriodMilliseconds("result TTL"),
             metadata: try readLabels())
         spec.fairnessKey = try readOptional { reader throws(WireError) in try reader.readFairnessKey() }
         spec.dependencies = try readDependencies()
         spec.workflow = try readOptional { reader throws(WireError) in try reader.readWorkflowPart() }
         spec.idempotency = try readOptional { reader throws(WireError) in try reader.readIdempotency() }
-        spec.orderingKey = try readOptional { reader throws(WireError) in try reader.readKey("ordering key") }
-        spec.callbackURL = try readOptional { reader throws(WireError) in
-            try reader.readString(upTo: Limits.urlBytes, "callback URL")
-        }
+        spec.orderingKey = try readOptionalKey("ordering key")
+        spec.callbackURL = try readOptionalString(upTo: Limits.urlBytes, "callback URL")
         return spec
     }
 
@@ -38,15 +36,15 @@ extension ByteReader {
         record.isCancelRequested = try readBool()
         record.duplicatesDiscarded = try readCounter("duplicates")
         record.startedAt = try readOptionalTimestamp()
-        record.worker = try readOptional { reader throws(WireError) in try reader.readNodeName() }
+        record.worker = try readOptionalNodeName()
         record.finishedAt = try readOptionalTimestamp()
         record.result = try readOptional { reader throws(WireError) in try reader.readTaskResult() }
-        record.failure = try readOptional { reader throws(WireError) in try reader.readTaskFailure() }
-        record.finalToken = try readOptional { reader throws(WireError) in try reader.readBoundedFencingToken() }
+        record.failure = try readOptionalTaskFailure()
+        record.finalToken = try readOptionalBoundedFencingToken()
         record.leasedAt = try readOptionalTimestamp()
         record.changes = try readCounter("changes")
         record.parents = try readParentOutcomes()
-        record.failedBy = try readOptional { reader throws(WireError) in try reader.readTaskID() }
+        record.failedBy = try readOptionalTaskID()
         record.history = try readTaskHistory()
         record.ordinal = try readBoundedVarint(upTo: Limits.logPositionNumber, "ordering position")
         record.isBlockedByOrderingKey = try readBool()

@@ -37,10 +37,7 @@ extension ByteReader {
         try readFields(isLast: true) { reader, number throws(WireError) in
             switch number {
             case 1:
-                chosen = try reader.readArray(upTo: Limits.offers.upperBound, "chosen tasks") {
-                    reader throws(WireError) in
-                    try reader.readTaskID()
-                }
+                chosen = try reader.readTaskIDs(upTo: Limits.offers.upperBound, "chosen tasks")
             case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: `min` bounds the value.
             case 3: bound = try reader.readInstant()
             default: return false

@@ -95,9 +95,7 @@ extension ByteReader {
     }
 
     mutating func readResultHolders() throws(WireError) -> [StoreHolder] {
-        let holders = try readArray(upTo: Limits.copies, "holders of a result") { reader throws(WireError) in
-            try reader.readStoreHolder()
-        }
+        let holders = try readStoreHolders(upTo: Limits.copies, "holders of a result")
         guard !holders.isEmpty else { throw .invalid("holders of a result") }
         return holders
     }
@@ -126,9 +124,7 @@ extension ByteReader {
 
     /// Reads the response to a `FetchResultRequest`. Returns nil if the node does not have the result.
     public mutating func readResultPart() throws(WireError) -> [UInt8]? {
-        try readOptional { reader throws(WireError) in
-            try reader.readByteString(upTo: Limits.resultPartBytes, "part of a result")
-        }
+        try readOptionalByteString(upTo: Limits.resultPartBytes, "part of a result")
     }
 
     public mutating func readScrubResultRequest() throws(WireError) -> ScrubResultRequest {

@@ -5,12 +5,6 @@ public import ApusTaskLedger
 // Default values take no space: a task without a payload encodes in about 10 bytes, and its record in about 50.
 
 extension ByteWriter {
-    /// Writes a timestamp, clamped to the range that decoders accept (1970 to 9999). A broken clock then shows wrong
-    /// times, but does not break the link.
-    public mutating func writeTimestamp(_ value: Timestamp) {
-        writeVarint(UInt64(min(max(value.milliseconds, 0), Limits.lastMillisecond)))
-    }
-
     public mutating func writePriority(_ value: Priority) { writeUInt8(value.rawValue) }
 
     public mutating func writeRetryPolicy(_ value: RetryPolicy) {
@@ -133,24 +127,9 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    public mutating func readTimestamp() throws(WireError) -> Timestamp {
-        let milliseconds = try readVarint()
-        guard milliseconds <= UInt64(Limits.lastMillisecond) else { throw .invalid("timestamp") }
-        return Timestamp(milliseconds: Int64(milliseconds))
-    }
-
     public mutating func readPriority() throws(WireError) -> Priority {
         guard let priority = Priority(Int(try readUInt8())) else { throw .invalid("priority") }
         return priority
-    }
-
-    /// Reads a varint, and throws if it exceeds `limit`.
-    mutating func readBoundedVarint(upTo limit: UInt64, _ field: String) throws(WireError) -> UInt64 {
-        let start = position
-        let value = try readVarint()
-        guard value <= limit else { throw .tooLarge(field) }
-        recordBoundedRegion(.number, field, limit, from: start, position..<position)
-        return value
     }
 
     /// Reads an event count, which is limited so that incrementing it cannot overflow.
@@ -172,6 +151,10 @@ extension ByteReader {
         var none: [ParentOutcome?] = []
         spec.dependencies.removeDuplicateParents(&none)
         return spec
+    }
+
+    mutating func readTaskSpecs(upTo limit: Int, _ field: String) throws(WireError) -> [TaskSpec] {
+        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readTaskSpec() }
     }
 
     /// Reads a task specification without removing duplicate parents. The caller removes them together with the
@@ -233,6 +216,10 @@ extension ByteReader {
         try readBoundedVarint(upTo: Limits.horizonMilliseconds, field)
     }
 
+    mutating func readOptionalPeriodMilliseconds(_ field: String) throws(WireError) -> UInt64? {
+        try readBool() ? try readPeriodMilliseconds(field) : nil
+    }
+
     mutating func readDelivery() throws(WireError) -> TaskSpec.Delivery {
         guard let delivery = TaskSpec.Delivery(rawValue: try readUInt8()) else { throw .invalid("delivery") }
         return delivery
@@ -274,6 +261,10 @@ extension ByteReader {
         return failure
     }
 
+    mutating func readOptionalTaskFailure() throws(WireError) -> TaskFailure? {
+        try readBool() ? try readTaskFailure() : nil
+    }
+
     public mutating func readCheckpoint() throws(WireError) -> [UInt8] {
         try readByteString(upTo: Limits.checkpointBytes, "checkpoint")
     }
@@ -281,9 +272,7 @@ extension ByteReader {
     public mutating func readTaskProgress() throws(WireError) -> TaskProgress {
         let progress = TaskProgress(
             thousandths: UInt16(try readBoundedVarint(upTo: Limits.thousandths, "progress")),
-            note: try readOptional { (reader) throws(WireError) in
-                try reader.readString(upTo: Limits.progressNoteBytes, "note of progress")
-            }, at: try readTimestamp())
+            note: try readOptionalString(upTo: Limits.progressNoteBytes, "note of progress"), at: try readTimestamp())
         try skipFields()
         return progress
     }
@@ -320,6 +309,14 @@ extension ByteReader {
         record.removeDuplicateParents()
         guard record.isPlausible else { throw .invalid("task record") }
         return record
+    }
+
+    mutating func readOptionalTaskRecord() throws(WireError) -> TaskRecord? {
+        try readBool() ? try readTaskRecord() : nil
+    }
+
+    mutating func readTaskRecords(upTo limit: Int, _ field: String) throws(WireError) -> [TaskRecord] {
+        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readTaskRecord() }
     }
 
     private mutating func readRecordField(_ number: UInt64, of record: inout TaskRecord) throws(WireError) -> Bool {
@@ -364,12 +361,8 @@ extension ByteReader {
         return token
     }
 
-    mutating func readOptionalInstant() throws(WireError) -> Instant? {
-        try readOptional { (reader) throws(WireError) in try reader.readInstant() }
-    }
-
-    mutating func readOptionalTimestamp() throws(WireError) -> Timestamp? {
-        try readOptional { (reader) throws(WireError) in try reader.readTimestamp() }
+    mutating func readOptionalBoundedFencingToken() throws(WireError) -> FencingToken? {
+        try readBool() ? try readBoundedFencingToken() : nil
     }
 }
 

@@ -63,7 +63,7 @@ extension ByteReader {
             guard let status = TaskStatus(rawValue: try readUInt8()), status.isFinal else {
                 throw .invalid("end of a run")
             }
-            kind = .ended(status, try readOptional { reader throws(WireError) in try reader.readTaskFailure() })
+            kind = .ended(status, try readOptionalTaskFailure())
         case 4: kind = .retried
         case 5: kind = .changed(try readPriority(), from: try readPriority())
         case 6: kind = .cancelRequested
@@ -73,8 +73,8 @@ extension ByteReader {
         }
         let step = TaskHistory.Step(
             kind: kind, at: try readTimestamp(), run: try readCounter("run"),
-            token: try readOptional { reader throws(WireError) in try reader.readBoundedFencingToken() },
-            node: try readOptional { reader throws(WireError) in try reader.readNodeName() },
+            token: try readOptionalBoundedFencingToken(),
+            node: try readOptionalNodeName(),
             leasedAt: try readOptionalTimestamp(), startedAt: try readOptionalTimestamp(),
             due: try readOptionalInstant())
         try skipFields()

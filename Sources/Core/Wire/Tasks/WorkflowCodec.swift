@@ -119,11 +119,8 @@ extension ByteReader {
     public mutating func readWorkflowExtensionRequest() throws(WireError) -> WorkflowExtensionRequest {
         var request = WorkflowExtensionRequest(
             workflow: try readTaskID(),
-            ids: try readArray(upTo: Limits.workflowTasks, "ids") { reader throws(WireError) in try reader.readTaskID()
-            },
-            specs: try readArray(upTo: Limits.workflowTasks, "tasks of a workflow") { reader throws(WireError) in
-                try reader.readTaskSpec()
-            })
+            ids: try readTaskIDs(upTo: Limits.workflowTasks, "ids"),
+            specs: try readTaskSpecs(upTo: Limits.workflowTasks, "tasks of a workflow"))
         try readFields(isLast: true) { reader, number throws(WireError) in
             if number == 1 { request.isLastPart = try reader.readBool() }
             return number == 1
@@ -149,10 +146,7 @@ extension ByteReader {
 
     public mutating func readWorkflowRecords() throws(WireError) -> [TaskRecord]? {
         try readOptional { reader throws(WireError) in
-            try reader.readArray(upTo: Limits.reportedWorkflowRecords, "tasks of a workflow") {
-                reader throws(WireError) in
-                try reader.readTaskRecord()
-            }
+            try reader.readTaskRecords(upTo: Limits.reportedWorkflowRecords, "tasks of a workflow")
         }
     }
 }

@@ -26,15 +26,13 @@ extension ByteReader {
             scopes: TokenScopes(rawValue: try readUInt8()), createdAt: try readTimestamp())
         token.queues = try readTokenPatterns()
         token.types = try readTokenPatterns()
-        token.rate = try readOptional { (reader) throws(WireError) in try reader.readVarint32("rate of a token") }
-        token.expiresAt = try readOptional { (reader) throws(WireError) in try reader.readTimestamp() }
+        token.rate = try readOptionalVarint32("rate of a token")
+        token.expiresAt = try readOptionalTimestamp()
         try skipFields()
         return token
     }
 
     private mutating func readTokenPatterns() throws(WireError) -> [String] {
-        try readArray(upTo: Limits.tokenPatterns, "patterns") { (reader) throws(WireError) in
-            try reader.readString(upTo: Limits.nameBytes, "pattern")
-        }
+        try readStrings(upTo: Limits.tokenPatterns, "patterns", eachUpTo: Limits.nameBytes, "pattern")
     }
 }

@@ -66,9 +66,7 @@ extension ByteReader {
         try readArray(upTo: Limits.declaredParts, "queues") { (reader) throws(WireError) in
             AppSettings.Queue(
                 name: try reader.readSettingName("queue"),
-                fields: try reader.readArray(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
-                    try reader.readQueueField()
-                })
+                fields: try reader.readQueueFields(upTo: Limits.fieldsPerChange, "settings"))
         }
     }
 }

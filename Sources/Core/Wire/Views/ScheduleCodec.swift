@@ -159,9 +159,7 @@ extension ByteReader {
                 default: throw .invalid("outcome of a firing")
                 }
             },
-            problem: try readOptional { reader throws(WireError) in
-                try reader.readString(upTo: Limits.scheduleProblemBytes, "problem of a schedule")
-            })
+            problem: try readOptionalString(upTo: Limits.scheduleProblemBytes, "problem of a schedule"))
     }
 }
 

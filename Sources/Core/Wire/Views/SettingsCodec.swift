@@ -230,9 +230,7 @@ extension ByteReader {
         switch try readUInt8() {
         case 1:
             .endpoint(
-                try readOptional { (reader) throws(WireError) in
-                    try reader.readString(upTo: Limits.urlBytes, "endpoint")
-                })
+                try readOptionalString(upTo: Limits.urlBytes, "endpoint"))
         case 2: .concurrency(try readOptionalNumber("concurrency"))
         case 3: .breaker(try readOptional { (reader) throws(WireError) in try reader.readBreaker() })
         default: throw .invalid("setting of a task type")
@@ -273,9 +271,7 @@ extension ByteReader {
         case 1:
             .queue(
                 try readQueueName(),
-                try readArray(upTo: Limits.fieldsPerChange, "settings") { (reader) throws(WireError) in
-                    try reader.readQueueField()
-                })
+                try readQueueFields(upTo: Limits.fieldsPerChange, "settings"))
         case 8: .subscribe(try readSubscription())
         case 9: .unsubscribe(try readSettingName("subscription"))
         case 10: .schedule(try readScheduleSettings())
@@ -312,6 +308,10 @@ extension ByteReader {
         }
     }
 
+    mutating func readQueueFields(upTo limit: Int, _ field: String) throws(WireError) -> [QueueField] {
+        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readQueueField() }
+    }
+
     private mutating func readQueueName() throws(WireError) -> String { try readSettingName("queue") }
 
     mutating func readSettingName(_ what: String) throws(WireError) -> String {
@@ -329,8 +329,7 @@ extension ByteReader {
     }
 
     private mutating func readOptionalByteLimit() throws(WireError) -> UInt64? {
-        try readOptional { (reader) throws(WireError) in try reader.readBoundedVarint(upTo: Limits.queueBytes, "bytes")
-        }
+        try readOptionalBoundedVarint(upTo: Limits.queueBytes, "bytes")
     }
 
     private mutating func readOptionalRetryPolicy() throws(WireError) -> RetryPolicy? {

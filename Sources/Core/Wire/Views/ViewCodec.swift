@@ -91,7 +91,15 @@ extension ByteReader {
         StoreHolder(name: try readNodeName(), store: StoreID(try readUInt64()))
     }
 
+    mutating func readStoreHolders(upTo limit: Int, _ field: String) throws(WireError) -> [StoreHolder] {
+        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readStoreHolder() }
+    }
+
     public mutating func readLedgerID() throws(WireError) -> LedgerID { LedgerID(try readVarint32("ledger")) }
+
+    mutating func readLedgerIDs(upTo limit: Int, _ field: String) throws(WireError) -> [LedgerID] {
+        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readLedgerID() }
+    }
 
     /// Reads a view, and rejects a view that violates its invariants.
     public mutating func readView() throws(WireError) -> View {
@@ -100,16 +108,12 @@ extension ByteReader {
             members: try readArray(upTo: Limits.members, "members") { (reader) throws(WireError) in
                 try reader.readMember()
             },
-            voters: try readArray(upTo: Limits.voters, "voters") { (reader) throws(WireError) in
-                try reader.readStoreHolder()
-            },
+            voters: try readStoreHolders(upTo: Limits.voters, "voters"),
             ledgers: try readArray(upTo: Limits.ledgers, "ledgers") { (reader) throws(WireError) in
                 try reader.readLedgerAssignment()
             },
             nextLedger: try readLedgerID(),
-            shards: try readArray(upTo: Limits.keyShards, "key shards") { (reader) throws(WireError) in
-                try reader.readLedgerID()
-            },
+            shards: try readLedgerIDs(upTo: Limits.keyShards, "key shards"),
             moves: try readShardMoves(), settings: try readClusterSettings(),
             losses: try readArray(upTo: Limits.lostLedgers, "losses") { (reader) throws(WireError) in
                 LedgerLoss(
@@ -141,9 +145,7 @@ extension ByteReader {
     private mutating func readLedgerAssignment() throws(WireError) -> LedgerAssignment {
         let ledger = LedgerAssignment(
             id: try readLedgerID(), term: Term(try readVarint()), primary: try readStoreHolder(),
-            backups: try readArray(upTo: Limits.replicas - 1, "backups") { (reader) throws(WireError) in
-                try reader.readStoreHolder()
-            }, founder: try readStoreHolder())
+            backups: try readStoreHolders(upTo: Limits.replicas - 1, "backups"), founder: try readStoreHolder())
         try skipFields()
         return ledger
     }
@@ -154,6 +156,10 @@ extension ByteReader {
 
     public mutating func readAcceptedView() throws(WireError) -> AcceptedView {
         AcceptedView(ballot: try readBallot(), view: try readView())
+    }
+
+    mutating func readOptionalAcceptedView() throws(WireError) -> AcceptedView? {
+        try readBool() ? try readAcceptedView() : nil
     }
 
     public mutating func readViewMessage() throws(WireError) -> ViewMessage {
@@ -172,7 +178,7 @@ extension ByteReader {
         case 2:
             .promise(
                 try readBallot(),
-                accepted: try readOptional { (reader) throws(WireError) in try reader.readAcceptedView() })
+                accepted: try readOptionalAcceptedView())
         case 3: .propose(try readBallot(), try readView())
         case 4: .accepted(try readBallot())
         case 5: .reject(try readBallot(), promised: try readBallot())

@@ -71,7 +71,7 @@ extension VoterRecord {
                 generation: try reader.readGeneration(),
                 view: try reader.readOptional { (reader) throws(WireError) in try reader.readView() },
                 promised: try reader.readOptional { (reader) throws(WireError) in try reader.readBallot() },
-                accepted: try reader.readOptional { (reader) throws(WireError) in try reader.readAcceptedView() })
+                accepted: try reader.readOptionalAcceptedView())
             try reader.finish()
         } catch {
             throw .invalid("\(error)")

@@ -74,12 +74,8 @@ struct SubprocessAttempt: Sendable {
         node = try reader.readNodeName()
         parents = try reader.readArray(upTo: Limits.dependencies, "parents") { reader throws(WireError) in
             let id = try reader.readTaskID()
-            let status = try reader.readOptional { reader throws(WireError) in
-                try reader.readString(upTo: .max, "status")
-            }
-            let result = try reader.readOptional { reader throws(WireError) in
-                try reader.readByteString(upTo: .max, "result")
-            }
+            let status = try reader.readOptionalString(upTo: .max, "status")
+            let result = try reader.readOptionalByteString(upTo: .max, "result")
             let size = try reader.readVarint32("size of a result")
             let failure = try reader.readOptional { reader throws(WireError) in
                 (type: try reader.readString(upTo: .max, "type"), message: try reader.readString(upTo: .max, "message"))
@@ -142,7 +138,7 @@ enum SubprocessOutput: Sendable {
                     type: try reader.readString(upTo: .max, "type"),
                     message: try reader.readString(upTo: .max, "message"),
                     isRetryable: try reader.readBool(),
-                    retryAfter: try reader.readOptional { reader throws(WireError) in try reader.readDuration() }))
+                    retryAfter: try reader.readOptionalDuration()))
         case .clusterRequest: self = .clusterRequest(try SubprocessClusterRequest(&reader))
         }
     }

@@ -19,7 +19,7 @@ final class SubprocessClusterAccess: ClusterAccess {
 
     func add(_ tasks: [ChildTask]) throws(HandlerError) -> [TaskID] {
         try replayResponse(.add(tasks)) { reader throws(WireError) in
-            try reader.readArray(upTo: .max, "tasks") { reader throws(WireError) in try reader.readTaskID() }
+            try reader.readTaskIDs(upTo: .max, "tasks")
         }
     }
 

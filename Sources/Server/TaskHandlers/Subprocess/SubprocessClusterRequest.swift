@@ -71,7 +71,7 @@ enum SubprocessClusterRequest: Hashable, Sendable {
         case 4:
             self = .parents(
                 of: try reader.readTaskID(),
-                after: try reader.readOptional { reader throws(WireError) in try reader.readTaskID() })
+                after: try reader.readOptionalTaskID())
         case 5: self = .result(try reader.readTaskID())
         default: throw .invalid("question")
         }
@@ -107,6 +107,6 @@ extension ByteReader {
     }
 
     private mutating func optionalName() throws(WireError) -> String? {
-        try readOptional { reader throws(WireError) in try reader.readString(upTo: .max, "name") }
+        try readOptionalString(upTo: .max, "name")
     }
 }

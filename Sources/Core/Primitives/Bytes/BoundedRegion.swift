@@ -1,7 +1,7 @@
 /// A size-limited region that a `ByteReader` found in its input. Tests use these regions to fill every limit of every
 /// format, wherever the limit is declared.
-package struct BoundedRegion: Sendable {
-    package enum Kind: Sendable {
+@usableFromInline package struct BoundedRegion: Sendable {
+    @usableFromInline package enum Kind: Sendable {
         case text
         /// A list whose last element starts at the offset `last`.
         case list(last: Int)
@@ -20,13 +20,22 @@ package struct BoundedRegion: Sendable {
 
 extension ByteReader {
     /// Records a size-limited region for tests. Does nothing in release builds.
-    @inline(__always)
+    @inlinable @inline(__always)
     mutating func recordBoundedRegion(
         _ kind: BoundedRegion.Kind, _ field: String, _ limit: some BinaryInteger, from start: Int, _ body: Range<Int>
     ) {
         #if DEBUG
-        boundedRegions?.append(
-            BoundedRegion(kind: kind, field: field, limit: UInt64(limit), head: start..<body.lowerBound, body: body))
+        appendBoundedRegion(kind, field, UInt64(limit), from: start, body)
         #endif
     }
+
+    #if DEBUG
+    @usableFromInline
+    mutating func appendBoundedRegion(
+        _ kind: BoundedRegion.Kind, _ field: String, _ limit: UInt64, from start: Int, _ body: Range<Int>
+    ) {
+        boundedRegions?.append(
+            BoundedRegion(kind: kind, field: field, limit: limit, head: start..<body.lowerBound, body: body))
+    }
+    #endif
 }

@@ -1,5 +1,3 @@
-public import ApusPrimitives
-
 extension ByteWriter {
     public mutating func writeNodeName(_ value: NodeName) { writeString(value.rawValue) }
 
@@ -28,9 +26,15 @@ extension ByteWriter {
         endFields()
     }
 
-    public mutating func writeTaskID(_ value: TaskID) {
+    @inlinable public mutating func writeTaskID(_ value: TaskID) {
         writeUInt64(value.high)
         writeUInt64(value.low)
+    }
+
+    /// Writes a timestamp, clamped to the range that decoders accept (1970 to 9999). A broken clock then shows wrong
+    /// times, but does not break the link.
+    public mutating func writeTimestamp(_ value: Timestamp) {
+        writeVarint(UInt64(min(max(value.milliseconds, 0), Limits.lastMillisecond)))
     }
 
     public mutating func writeFencingToken(_ value: FencingToken) {
@@ -92,18 +96,18 @@ extension ByteReader {
         return profile
     }
 
-    public mutating func readTaskID() throws(WireError) -> TaskID {
+    @inlinable public mutating func readTaskID() throws(WireError) -> TaskID {
         TaskID(high: try readUInt64(), low: try readUInt64())
+    }
+
+    public mutating func readTimestamp() throws(WireError) -> Timestamp {
+        let milliseconds = try readVarint()
+        guard milliseconds <= UInt64(Limits.lastMillisecond) else { throw .invalid("timestamp") }
+        return Timestamp(milliseconds: Int64(milliseconds))
     }
 
     public mutating func readFencingToken() throws(WireError) -> FencingToken {
         FencingToken(run: try readVarint32("token"), term: Term(try readVarint()), attempt: try readVarint32("token"))
-    }
-
-    /// Reads a varint that must fit in 32 bits.
-    public mutating func readVarint32(_ field: String) throws(WireError) -> UInt32 {
-        guard let value = UInt32(exactly: try readVarint()) else { throw .invalid(field) }
-        return value
     }
 
     public mutating func readLoadDigest() throws(WireError) -> LoadDigest {

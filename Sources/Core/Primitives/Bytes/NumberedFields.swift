@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 // Numbered fields let an encoded value gain fields without a new format version.
 //
 // A value starts with its fixed fields. The numbered fields follow in ascending order, each with its length, and a zero
@@ -18,27 +16,27 @@ extension ByteWriter {
     /// Writes a numbered, length-prefixed field.
     ///
     /// - Parameter number: The field number, which must be at least 1 and greater than the previous field's number.
-    mutating func writeField(_ number: UInt64, isEssential: Bool = false, _ write: (inout ByteWriter) -> Void) {
+    @inlinable public mutating func writeField(_ number: UInt64, isEssential: Bool = false, _ write: (inout ByteWriter) -> Void) {
         writeVarint(number << 1 | (isEssential ? 1 : 0))
-        let offset = bytes.count
+        let offset = buffer.count
         writeUInt8(0)
         write(&self)
         patchLengthPrefix(at: offset)
     }
 
     /// Writes a numbered field, or omits the field if `value` is nil.
-    mutating func writeField<Value>(_ number: UInt64, _ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
+    @inlinable public mutating func writeField<Value>(_ number: UInt64, _ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
         if let value { writeField(number) { write(&$0, value) } }
     }
 
     /// Writes a numbered field, or omits the field if `value` equals the default. The default must never change.
-    mutating func writeField<Value: Equatable>(
+    @inlinable public mutating func writeField<Value: Equatable>(
         _ number: UInt64, _ value: Value, unless defaultValue: Value, _ write: (inout ByteWriter, Value) -> Void
     ) {
         if value != defaultValue { writeField(number) { write(&$0, value) } }
     }
 
-    mutating func endFields() { writeUInt8(0) }
+    @inlinable public mutating func endFields() { writeUInt8(0) }
 }
 
 extension ByteReader {
@@ -47,7 +45,7 @@ extension ByteReader {
     /// - Parameter read: Reads the field with the given number, or returns false if the number is unknown.
     /// - Returns: The encoded unknown fields if `keeping` is true, or an empty array otherwise.
     @discardableResult
-    mutating func readFields(
+    @inlinable public mutating func readFields(
         isLast: Bool = false, keeping: Bool = false,
         _ read: (inout ByteReader, UInt64) throws(WireError) -> Bool
     ) throws(WireError) -> [UInt8] {
@@ -77,7 +75,7 @@ extension ByteReader {
             guard key & 1 == 0 else { throw .unknownField(last) }
             position = end
             if keeping {
-                kept += slice(start..<end)
+                kept += bytes[start..<end]
                 guard kept.count <= Limits.keptFieldBytes else { throw .tooLarge("unknown fields") }
             }
         }
@@ -85,7 +83,7 @@ extension ByteReader {
     }
 
     /// Skips the numbered fields of a value for which this release defines none.
-    mutating func skipFields() throws(WireError) { try readFields { _, _ in false } }
+    public mutating func skipFields() throws(WireError) { try readFields { _, _ in false } }
 
     /// Skips the numbered fields at the end of a message or record, and throws if any other input remains.
     public mutating func finish() throws(WireError) {
@@ -93,8 +91,8 @@ extension ByteReader {
         guard remaining == 0 else { throw .trailingBytes(remaining) }
     }
 
-    private mutating func skipFields(upTo end: Int) throws(WireError) {
-        var rest = ByteReader(slice(position..<end), now: now)
+    @usableFromInline mutating func skipFields(upTo end: Int) throws(WireError) {
+        var rest = ByteReader(bytes[position..<end], now: now)
         try rest.finish()
         position = end
     }
@@ -103,7 +101,7 @@ extension ByteReader {
 extension Limits {
     /// The maximum size of one numbered field, which may hold a payload, or a workflow's plan with the payloads of its
     /// callbacks.
-    static let fieldBytes = frameBytes
+    public static let fieldBytes = frameBytes
     /// The maximum size of the unknown fields that are preserved for one task.
-    static let keptFieldBytes = 64 << 10
+    public static let keptFieldBytes = 64 << 10
 }

@@ -1,5 +1,3 @@
-public import ApusPrimitives
-
 /// The reason why bytes from a peer or a disk cannot be decoded.
 public enum WireError: Error, Equatable, Sendable {
     /// The input ends in the middle of a value.
@@ -28,20 +26,25 @@ extension WireError: CustomStringConvertible {
 
 /// Decodes the output of a `ByteWriter`. The input is untrusted, so every read is checked. Invalid input throws, and
 /// never causes a trap or an allocation out of proportion to the input size.
+///
+/// The basic operations are `@inlinable`, because codecs in other modules call them for every field of every task.
+///
+/// Size: each encoded type adds its `read` method in an extension, next to its encoder. The extensions in other modules
+/// can advance the position only through checked reads.
 public struct ByteReader: Sendable {
-    private let bytes: ArraySlice<UInt8>
-    var position: Int
+    @usableFromInline let bytes: ArraySlice<UInt8>
+    @usableFromInline var position: Int
     /// The instant to which ages are rebased.
     public let now: Instant
     /// The format version of the input. Network messages always have the current version; see `Format`.
-    let format: UInt16
+    public let format: UInt16
 
     #if DEBUG
     /// The size-limited regions read so far, for tests. Nil disables recording.
     package var boundedRegions: [BoundedRegion]?
     #endif
 
-    public init(_ bytes: ArraySlice<UInt8>, now: Instant, format: UInt16 = Format.current) {
+    public init(_ bytes: ArraySlice<UInt8>, now: Instant = .zero, format: UInt16 = Format.current) {
         self.bytes = bytes
         self.position = bytes.startIndex
         self.now = now
@@ -50,30 +53,35 @@ public struct ByteReader: Sendable {
 
     public init(_ bytes: [UInt8], now: Instant = .zero) { self.init(bytes[...], now: now) }
 
-    public var remaining: Int { bytes.endIndex - position }
+    @inlinable public var remaining: Int { bytes.endIndex - position }
 
-    func slice(_ range: Range<Int>) -> ArraySlice<UInt8> { bytes[range] }
+    /// The index of the next unread byte in the input.
+    @inlinable public var offset: Int { position }
 
-    private mutating func readFixedWidth<Value: FixedWidthInteger>(_: Value.Type) throws(WireError) -> Value {
-        let size = MemoryLayout<Value>.size
-        guard remaining >= size else { throw .truncated }
-        var value: Value = 0
-        for index in position..<position + size { value = value << 8 | Value(truncatingIfNeeded: bytes[index]) }
-        position += size
-        return value
+    /// Consumes `count` bytes without decoding them, and returns their indices in the input. `count` must not be
+    /// negative.
+    @inlinable public mutating func skip(_ count: Int) throws(WireError) -> Range<Int> {
+        guard remaining >= count else { throw .truncated }
+        defer { position += count }
+        return position..<position + count
     }
 
-    public mutating func readUInt8() throws(WireError) -> UInt8 {
+    @inlinable mutating func readFixedWidth<Value: FixedWidthInteger & BitwiseCopyable>(_: Value.Type) throws(WireError) -> Value {
+        let start = try skip(MemoryLayout<Value>.size).lowerBound - bytes.startIndex  // Holds: an index of `bytes`.
+        return Value(bigEndian: bytes.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: start, as: Value.self) })
+    }
+
+    @inlinable public mutating func readUInt8() throws(WireError) -> UInt8 {
         guard position < bytes.endIndex else { throw .truncated }
         defer { position += 1 }
         return bytes[position]
     }
-    public mutating func readUInt16() throws(WireError) -> UInt16 { try readFixedWidth(UInt16.self) }
-    public mutating func readUInt32() throws(WireError) -> UInt32 { try readFixedWidth(UInt32.self) }
-    public mutating func readUInt64() throws(WireError) -> UInt64 { try readFixedWidth(UInt64.self) }
-    public mutating func readInt64() throws(WireError) -> Int64 { Int64(bitPattern: try readFixedWidth(UInt64.self)) }
+    @inlinable public mutating func readUInt16() throws(WireError) -> UInt16 { try readFixedWidth(UInt16.self) }
+    @inlinable public mutating func readUInt32() throws(WireError) -> UInt32 { try readFixedWidth(UInt32.self) }
+    @inlinable public mutating func readUInt64() throws(WireError) -> UInt64 { try readFixedWidth(UInt64.self) }
+    @inlinable public mutating func readInt64() throws(WireError) -> Int64 { Int64(bitPattern: try readFixedWidth(UInt64.self)) }
 
-    public mutating func readBool() throws(WireError) -> Bool {
+    @inlinable public mutating func readBool() throws(WireError) -> Bool {
         switch try readUInt8() {
         case 0: false
         case 1: true
@@ -82,7 +90,7 @@ public struct ByteReader: Sendable {
     }
 
     /// Reads a LEB128 integer of at most 10 bytes. Only the shortest encoding is valid.
-    public mutating func readVarint() throws(WireError) -> UInt64 {
+    @inlinable public mutating func readVarint() throws(WireError) -> UInt64 {
         var value: UInt64 = 0
         var shift: UInt64 = 0
         while true {
@@ -98,9 +106,24 @@ public struct ByteReader: Sendable {
         }
     }
 
+    /// Reads a varint that must fit in 32 bits.
+    public mutating func readVarint32(_ field: String) throws(WireError) -> UInt32 {
+        guard let value = UInt32(exactly: try readVarint()) else { throw .invalid(field) }
+        return value
+    }
+
+    /// Reads a varint, and throws if it exceeds `limit`.
+    public mutating func readBoundedVarint(upTo limit: UInt64, _ field: String) throws(WireError) -> UInt64 {
+        let start = position
+        let value = try readVarint()
+        guard value <= limit else { throw .tooLarge(field) }
+        recordBoundedRegion(.number, field, limit, from: start, position..<position)
+        return value
+    }
+
     /// Reads a length or count of at most `limit`. Each counted item takes at least one byte, so the value must not
     /// exceed the remaining input.
-    public mutating func readCount(upTo limit: Int, _ field: String) throws(WireError) -> Int {
+    @inlinable public mutating func readCount(upTo limit: Int, _ field: String) throws(WireError) -> Int {
         let value = try readVarint()
         guard value <= UInt64(limit) else { throw .tooLarge(field) }
         guard value <= UInt64(remaining) else { throw .truncated }
@@ -127,13 +150,13 @@ public struct ByteReader: Sendable {
         return text
     }
 
-    public mutating func readOptional<Value>(
+    @inlinable public mutating func readOptional<Value>(
         _ read: (inout ByteReader) throws(WireError) -> Value
     ) throws(WireError) -> Value? {
         try readBool() ? try read(&self) : nil
     }
 
-    public mutating func readArray<Element>(
+    @inlinable public mutating func readArray<Element>(
         upTo limit: Int, _ field: String, _ read: (inout ByteReader) throws(WireError) -> Element
     ) throws(WireError) -> [Element] {
         let start = position
@@ -149,8 +172,15 @@ public struct ByteReader: Sendable {
         return elements
     }
 
-    /// Reads an age, and converts it to an instant on this process's clock.
-    public mutating func readInstant() throws(WireError) -> Instant { now - .nanoseconds(try readInt64()) }
+    /// Consumes a section that `ByteWriter.writeSection` wrote, and returns a reader for its content.
+    @inlinable public mutating func readSection() throws(WireError) -> ByteReader {
+        let (low, high) = (try readUInt8(), try readUInt8())
+        let content = try skip(Int(low) | Int(high) << 8)  // Holds: both values are single bytes.
+        return ByteReader(bytes[content], now: now, format: format)
+    }
 
-    public mutating func readDuration() throws(WireError) -> Duration { .nanoseconds(try readInt64()) }
+    /// Reads an age, and converts it to an instant on this process's clock.
+    @inlinable public mutating func readInstant() throws(WireError) -> Instant { now - .nanoseconds(try readInt64()) }
+
+    @inlinable public mutating func readDuration() throws(WireError) -> Duration { .nanoseconds(try readInt64()) }
 }
