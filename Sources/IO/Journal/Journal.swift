@@ -41,6 +41,9 @@ public import ApusPrimitives
 ///
 /// All methods must be called on the loop. Callbacks run on the loop, and never from within a call to this type.
 ///
+/// Size: group commit, segment preparation, snapshots and disk-full recovery form one state machine. They share the
+/// buffer and the active segment, and durability depends on the order of their steps.
+///
 /// `@unchecked`: after `init`, accessed only on the loop.
 public final class Journal: @unchecked Sendable {
     /// Receives whether the appended records are durable.

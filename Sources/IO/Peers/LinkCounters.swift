@@ -12,8 +12,6 @@ public struct LinkCounters: Hashable, Sendable {
     public internal(set) var overCapacity = 0
     /// Responses that arrived after their request's deadline.
     public internal(set) var lateResponses = 0
-    /// Messages that were dropped because their link was down.
-    public internal(set) var droppedMessages = 0
 
     mutating func count(_ end: LinkEnd, established: Bool) {
         switch end {

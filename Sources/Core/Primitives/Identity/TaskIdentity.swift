@@ -63,20 +63,26 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
 
     /// The ID in lowercase 8-4-4-4-12 form.
     public var description: String {
-        // Writes the bytes directly for speed, because each task's ID is formatted several times.
-        String(unsafeUninitializedCapacity: 36) { text in
-            var position = 0
-            for index in 0..<32 {
-                if index == 8 || index == 12 || index == 16 || index == 20 {
-                    text[position] = UInt8(ascii: "-")
-                    position += 1
-                }
-                let word = index < 16 ? high : low
-                let digit = UInt8(truncatingIfNeeded: word >> UInt64(60 - 4 * (index & 15)) & 0xF)
-                text[position] = digit < 10 ? UInt8(ascii: "0") + digit : UInt8(ascii: "a") + digit - 10
+        String(unsafeUninitializedCapacity: Self.textLength) { text in
+            writeText(to: text)
+            return Self.textLength
+        }
+    }
+
+    static let textLength = 36
+
+    /// Writes the ID in lowercase 8-4-4-4-12 form to the first `textLength` bytes of `text`. Writes the bytes directly
+    /// for speed, because each task's ID is formatted several times.
+    func writeText(to text: UnsafeMutableBufferPointer<UInt8>) {
+        var position = 0
+        for digit in UInt64(0)..<32 {
+            if digit == 8 || digit == 12 || digit == 16 || digit == 20 {
+                text[position] = UInt8(ascii: "-")
                 position += 1
             }
-            return position
+            let half = digit < 16 ? high : low
+            text[position] = hexadecimalDigit(UInt8(truncatingIfNeeded: half >> (60 - 4 * (digit & 15)) & 0xF))
+            position += 1
         }
     }
 

@@ -42,17 +42,8 @@ extension Dictionary: JSONWritable where Key == String, Value: JSONWritable {
 extension TaskID: JSONWritable {
     public func write(to json: inout JSONWriter) {
         // Formats the ID without a `String`, because a batch response contains thousands of IDs.
-        withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 36) { text in
-            var position = 0
-            for digit in UInt64(0)..<32 {
-                if digit == 8 || digit == 12 || digit == 16 || digit == 20 {
-                    text[position] = UInt8(ascii: "-")
-                    position += 1
-                }
-                let half = digit < 16 ? high : low
-                text[position] = hexadecimalDigit(UInt8(truncatingIfNeeded: half >> (60 - 4 * (digit & 15)) & 0xF))
-                position += 1
-            }
+        withUnsafeTemporaryAllocation(of: UInt8.self, capacity: Self.textLength) { text in
+            writeText(to: text)
             json.writeUnescapedString(UnsafeBufferPointer(text))
         }
     }

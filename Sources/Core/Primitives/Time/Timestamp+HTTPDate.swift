@@ -8,9 +8,7 @@ extension Timestamp {
         let text = rfc3339
         let parts = text.prefix { $0 != "." }.split { $0 == "-" || $0 == "T" }
         guard parts.count == 4, let month = Int(parts[1]) else { return text }
-        // 1970-01-01 was a Thursday.
-        let days = milliseconds / 86_400_000 - (milliseconds % 86_400_000 < 0 ? 1 : 0)
-        let weekday = Self.weekdays[Int(((days + 4) % 7 + 7) % 7)]
+        let weekday = Self.weekdays[Int(CivilTime.weekday(ofDay: dayAndMillisecond.day))]
         return "\(weekday), \(parts[2]) \(Self.months[month - 1]) \(parts[0]) \(parts[3]) GMT"
     }
 

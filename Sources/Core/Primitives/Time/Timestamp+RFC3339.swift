@@ -1,8 +1,8 @@
 extension Timestamp {
     /// The time in RFC 3339 format, in UTC with milliseconds, such as `2026-01-31T23:59:59.123Z`.
     public var rfc3339: String {
-        let (days, millisecondOfDay) = milliseconds.flooredQuotientAndRemainder(86_400_000)
-        let (year, month, day) = civilDate(fromDays: days)
+        let (days, millisecondOfDay) = dayAndMillisecond
+        let (year, month, day) = CivilTime.date(ofDay: days)
         // Writes the bytes directly for speed, because every task document has several timestamps. The capacity
         // suffices for any year.
         return String(unsafeUninitializedCapacity: 40) { text in
@@ -39,7 +39,7 @@ extension Timestamp {
             let day = scanner.readDigits(2), scanner.skip(anyOf: "Tt"), let hour = scanner.readDigits(2),
             scanner.skip(anyOf: ":"),
             let minute = scanner.readDigits(2), scanner.skip(anyOf: ":"), let second = scanner.readDigits(2),
-            (1...12).contains(month), day >= 1, day <= daysInMonth(month, of: year), hour < 24, minute < 60,
+            (1...12).contains(month), day >= 1, day <= CivilTime.daysInMonth(month, of: year), hour < 24, minute < 60,
             second <= 60
         else { return nil }
         var fraction: Int64 = 0
@@ -48,7 +48,8 @@ extension Timestamp {
             fraction = milliseconds
         }
         guard let offset = scanner.readUTCOffset(), scanner.isAtEnd else { return nil }
-        let minutes = daysSinceEpoch(fromCivil: year, month, day) * 1440 + hour * 60 + minute - offset
+        let days = CivilTime.daysSinceEpoch(year: year, month: month, day: day)
+        let minutes = days * 1440 + hour * 60 + minute - offset
         self.init(milliseconds: (minutes * 60 + second) * 1000 + fraction)
     }
 }
@@ -106,37 +107,10 @@ private struct Scanner {
     }
 }
 
-// These functions convert between days since 1970 and the proleptic Gregorian calendar. They count in 400-year eras
-// that begin on March 1, so that the leap day is the last day of its year.
-
-private func civilDate(fromDays days: Int64) -> (year: Int64, month: Int64, day: Int64) {
-    let (era, dayOfEra) = (days + 719_468).flooredQuotientAndRemainder(146_097)
-    let yearOfEra = (dayOfEra - dayOfEra / 1460 + dayOfEra / 36_524 - dayOfEra / 146_096) / 365
-    let dayOfYear = dayOfEra - (365 * yearOfEra + yearOfEra / 4 - yearOfEra / 100)
-    let shiftedMonth = (5 * dayOfYear + 2) / 153
-    let month = shiftedMonth < 10 ? shiftedMonth + 3 : shiftedMonth - 9
-    return (yearOfEra + era * 400 + (month <= 2 ? 1 : 0), month, dayOfYear - (153 * shiftedMonth + 2) / 5 + 1)
-}
-
-private func daysSinceEpoch(fromCivil year: Int64, _ month: Int64, _ day: Int64) -> Int64 {
-    let shiftedYear = month <= 2 ? year - 1 : year
-    let (era, yearOfEra) = shiftedYear.flooredQuotientAndRemainder(400)
-    let dayOfYear = (153 * (month > 2 ? month - 3 : month + 9) + 2) / 5 + day - 1
-    return era * 146_097 + yearOfEra * 365 + yearOfEra / 4 - yearOfEra / 100 + dayOfYear - 719_468
-}
-
-private func daysInMonth(_ month: Int64, of year: Int64) -> Int64 {
-    switch month {
-    case 4, 6, 9, 11: 30
-    case 2: year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) ? 29 : 28
-    default: 31
-    }
-}
-
-extension Int64 {
-    /// Divides with the quotient rounded down, so that the remainder is never negative.
-    fileprivate func flooredQuotientAndRemainder(_ divisor: Int64) -> (Int64, Int64) {
-        let (quotient, remainder) = quotientAndRemainder(dividingBy: divisor)
-        return remainder < 0 ? (quotient - 1, remainder + divisor) : (quotient, remainder)
+extension Timestamp {
+    /// The day since 1970 and the millisecond within that day, in UTC.
+    var dayAndMillisecond: (day: Int64, millisecond: Int64) {
+        let (day, millisecond) = milliseconds.quotientAndRemainder(dividingBy: 86_400_000)
+        return millisecond < 0 ? (day - 1, millisecond + 86_400_000) : (day, millisecond)
     }
 }

@@ -15,6 +15,9 @@ public enum LookupReply: Hashable, Sendable {
 }
 
 /// The filters and the page position for listing tasks.
+///
+/// Size: a flat record that mirrors the wire message, with one property per encoded field. Most fields are independent
+/// filters.
 public struct ListRequest: Hashable, Sendable {
     /// The statuses to match, with one bit per raw value. 0 matches all statuses.
     public var statuses: UInt8
