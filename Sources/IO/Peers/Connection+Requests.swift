@@ -93,10 +93,9 @@ extension Connection {
 
     /// Sends the response to an inbound request. A duplicate response, or a response to an expired request, is dropped.
     ///
-    /// - Parameter sequence: The value of `inboundRequestCount` when the request arrived.
+    /// - Parameter sequence: The value of `inboundRequests.lastSequence` when the request arrived.
     func sendResponse(_ frame: Frame, number: UInt32, sequence: UInt64) {
-        guard isOpen, pendingInboundRequests.value(of: number, at: links.scheduler.now) == sequence else { return }
-        pendingInboundRequests.remove(number)
+        guard isOpen, inboundRequests.remove(number, sequence: sequence, at: links.scheduler.now) else { return }
         var frame = frame
         if frame.body.count > Envelope.maxBodyBytes {
             let reason =

@@ -58,12 +58,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     var waitingBytes = 0
     var deadlineTimer: (timer: any ScheduledAction, at: Instant)?
     var silence = SilenceDetector()
-    /// Inbound requests that have no response yet. Maps each request number to its arrival sequence, because numbers
-    /// wrap around after 2^32 requests. Some requests never get a response, so entries expire once no caller can still
-    /// be waiting.
-    var pendingInboundRequests = Table<UInt32, UInt64>(
-        "link_requests", limit: Limits.requestsInFlight, age: Limits.requestTimeout, whenFull: .reject)
-    private(set) var inboundRequestCount: UInt64 = 0
+    var inboundRequests = InboundRequests()
 
     init(number: UInt64, role: Role, owner: any ConnectionOwner, links: PeerLinks) {
         self.number = number
@@ -83,7 +78,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
 
     func dial(_ address: Address, on network: any StreamNetwork) {
         remote = address
-        links.handleSocketOpened()
+        links.openSockets.recordOpened()
         setTimer(links.tuning.connectTimeout) {
             $0.close(.unreachable("connection timed out after \($0.links.tuning.connectTimeout)"))
         }
@@ -93,7 +88,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     func adoptStream(_ stream: any ByteStream, from remote: Address?) {
         self.remote = remote
         self.stream = stream
-        links.handleSocketOpened()
+        links.openSockets.recordOpened()
         stream.setDelegate(self)
         startHandshake()
     }
@@ -118,13 +113,13 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     func didFail(_ error: SystemError) {
         markEnded(state == .connecting ? LinkEnd(connecting: error) : .lost)
         closeSocket()
-        links.runDeliveries()
+        links.deliveries.run()
     }
 
     func remoteDidFinish() {
         markEnded(.lost)
         closeSocket()
-        links.runDeliveries()
+        links.deliveries.run()
     }
 
     /// Closes the connection. An open link sends a goodbye first if this node chose to close it, rather than reacting
@@ -150,7 +145,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         timer?.cancel()
         timer = nil
         stream.close()
-        links.handleSocketClosed()
+        links.openSockets.recordClosed()
     }
 
     /// Checks the peer's hello again after this node has learned its cluster ID, because the link may lead to another
@@ -209,7 +204,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         do throws(Violation) {
             while state != .ended, let envelope = try parser.next() {
                 try dispatchFrame(envelope)
-                links.runDeliveries()
+                links.deliveries.run()
                 budget -= 1
                 guard budget == 0 else { continue }
                 stream?.setReading(false)
@@ -221,7 +216,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
             }
         } catch {
             close(.violation(error))
-            links.runDeliveries()
+            links.deliveries.run()
         }
     }
 
@@ -231,11 +226,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         case (.open, _, .goodbye): close(.goodbye)
         case (.open, .dialled, .response): handleResponse(envelope)
         case (.open, .accepted, .request):
-            let now = links.scheduler.now
-            inboundRequestCount += 1
-            guard pendingInboundRequests.value(of: envelope.number, at: now) == nil,
-                pendingInboundRequests.set(envelope.number, to: inboundRequestCount, at: now)
-            else { throw .tooManyRequests }
+            guard inboundRequests.add(envelope.number, at: links.scheduler.now) else { throw .tooManyRequests }
             owner?.handleFrame(envelope, on: self)
         case (.open, .accepted, .message): owner?.handleFrame(envelope, on: self)
         default: throw .unexpected(envelope.kind)

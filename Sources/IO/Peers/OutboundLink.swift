@@ -43,8 +43,8 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     func request(_ frame: Frame, deadline: Instant, _ completion: @escaping PeerCompletion) {
         switch state {
         case .connected(let connection): connection.request(frame, deadline: deadline, .peer(completion))
-        case .waiting(let reason, _): links.enqueueDelivery { _ in completion(.failure(.unreachable(reason))) }
-        case .ended: links.enqueueDelivery { _ in completion(.failure(.unreachable(.closed))) }
+        case .waiting(let reason, _): links.deliveries.enqueue { _ in completion(.failure(.unreachable(reason))) }
+        case .ended: links.deliveries.enqueue { _ in completion(.failure(.unreachable(.closed))) }
         }
     }
 
@@ -73,7 +73,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         switch last {
         case .connected(let connection):
             connection.close(.closed)
-            if openedAt != nil { links.enqueueDelivery { [peer] in $0?.linkDown(peer.id, .closed) } }
+            if openedAt != nil { links.deliveries.enqueue { [peer] in $0?.linkDown(peer.id, .closed) } }
             openedAt = nil
         case .waiting(_, let timer): timer.cancel()
         case .ended: break
@@ -86,7 +86,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         openedAt = links.scheduler.now
         exitProofDeadline = nil
         reportedFailure = nil
-        links.enqueueDelivery { [peer] in $0?.linkUp(peer.id, version: version) }
+        links.deliveries.enqueue { [peer] in $0?.linkUp(peer.id, version: version) }
     }
 
     /// Never called, because `Connection` treats a request on a dialed connection as a protocol violation.
@@ -99,7 +99,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         if let openedAt {
             redial.recordLinkEnd(after: now - openedAt)
             self.openedAt = nil
-            links.enqueueDelivery { [peer] in $0?.linkDown(peer.id, end) }
+            links.deliveries.enqueue { [peer] in $0?.linkDown(peer.id, end) }
         }
         evaluateLinkEnd(end, wasOpen: wasOpen, now: now)
         // Never redial synchronously, because the old connection is still shutting down.
@@ -117,11 +117,11 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         }
         if end != reportedFailure {
             reportedFailure = end
-            links.enqueueDelivery { [peer] in $0?.peerEvent(.dialFailed(peer, end)) }
+            links.deliveries.enqueue { [peer] in $0?.peerEvent(.dialFailed(peer, end)) }
         }
         if end == .connectionRefused, let limit = exitProofDeadline {
             exitProofDeadline = nil
-            if now <= limit { links.enqueueDelivery { [peer] in $0?.processGone(peer.id) } }
+            if now <= limit { links.deliveries.enqueue { [peer] in $0?.processGone(peer.id) } }
         }
     }
 }

@@ -35,18 +35,17 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     let scheduler: any Scheduler
     let tuning: LinkTuning
+    let deliveries: DeliveryQueue
+    let openSockets = OpenSockets()
     var linkCounters = LinkCounters()
     private let network: any StreamNetwork
     private let address: Address
-    private let clusterName: String
-    private let versions: VersionRange
     private var random: SeededGenerator
-    private var node: NodeID
-    private var cluster: ClusterID?
+    /// This node's identity, as every link announces it. `expected` is always nil here.
+    private var identity: Hello
 
     private var phase = Phase.notStarted
     private var listener: (any StreamListener)?
-    private var delegate: (any PeerDelegate)?
     private var desiredPeers: [Peer] = []
     private var desiredNames: Set<NodeName> = []  // Bound: one entry per member.
     private var outbound: [NodeID: OutboundLink] = [:]  // Bound: one entry per member.
@@ -57,28 +56,23 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private var incompleteFrameBytes = 0
     private var temporaryCount = 0
     private var lastNumber: UInt64 = 0
-    /// The number of open sockets, including those whose link has already ended.
-    private var openSockets = 0
-    private var onAllClosed: (() -> Void)?
     private var flushes: [Connection] = []
-    private var deliveries: [((any PeerDelegate)?) -> Void] = []
-    private var isDelivering = false
 
     public init(_ settings: Settings, on network: any StreamNetwork, scheduler: any Scheduler) {
         precondition(settings.clusterName.utf8.count <= Limits.nameBytes, "The cluster name is too long.")
         self.network = network
         self.scheduler = scheduler
         address = settings.address
-        clusterName = settings.clusterName
-        versions = settings.versions
+        deliveries = DeliveryQueue(scheduler: scheduler)
         tuning = settings.tuning
-        node = settings.node
-        cluster = settings.cluster
+        identity = Hello(versions: settings.versions, clusterName: settings.clusterName, cluster: settings.cluster, node: settings.node, expected: nil)
         random = SeededGenerator(seed: settings.seed)
     }
 
     func hello(expecting peer: NodeID?) -> Hello {
-        Hello(versions: versions, clusterName: clusterName, cluster: cluster, node: node, expected: peer)
+        var hello = identity
+        hello.expected = peer
+        return hello
     }
 
     // MARK: Lifecycle
@@ -95,9 +89,9 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         do throws(SystemError) {
             let listener = try network.listen(
                 at: address, onAccept: { [weak self] in self?.accept($0, from: $1) },
-                onFailure: { [weak self] error in self?.enqueueDelivery { $0?.peerEvent(.acceptFailed("\(error)")) } })
+                onFailure: { [weak self] error in self?.deliveries.enqueue { $0?.peerEvent(.acceptFailed("\(error)")) } })
             self.listener = listener
-            self.delegate = delegate
+            deliveries.delegate = delegate
             phase = .running
             dialDesiredPeers()
             return listener.localAddress
@@ -111,12 +105,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
             scheduler.execute { [self] in
                 closeAllLinks()
                 // Sockets stay open for up to `tuning.goodbyeTimeout` to send their goodbyes.
-                guard openSockets > 0 else { return finishShutdown { continuation.resume() } }
-                let before = onAllClosed
-                onAllClosed = { [self] in
-                    before?()
-                    finishShutdown { continuation.resume() }
-                }
+                openSockets.whenAllClosed { [self] in finishShutdown { continuation.resume() } }
             }
         }
     }
@@ -127,7 +116,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         listener?.close()
         listener = nil
         scheduler.execute { [self] in
-            delegate = nil
+            deliveries.delegate = nil
             done()
         }
     }
@@ -151,10 +140,10 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     // MARK: PeerTransport
 
     public func setIdentity(_ node: NodeID, cluster: ClusterID?) {
-        guard phase != .closed, node != self.node || cluster != self.cluster else { return }
-        let isRenamed = node != self.node
-        self.node = node
-        self.cluster = cluster
+        guard phase != .closed, node != identity.node || cluster != identity.cluster else { return }
+        let isRenamed = node != identity.node
+        identity.node = node
+        identity.cluster = cluster
         dialDesiredPeers()
         // Links stay open if the node has only learned its cluster ID, because its identity is unchanged.
         for id in outbound.keys.sorted() { isRenamed ? outbound[id]?.reconnect() : outbound[id]?.revalidatePeer() }
@@ -172,11 +161,11 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     private func dialDesiredPeers() {
         guard phase == .running else { return }
-        let kept = Set(desiredPeers.lazy.filter { $0.id != self.node })
+        let kept = Set(desiredPeers.lazy.filter { $0.id != self.identity.node })
         for id in outbound.keys.sorted() {
             if let link = outbound[id], !kept.contains(link.peer) { outbound.removeValue(forKey: id)?.close() }
         }
-        for peer in desiredPeers where peer.id != node && outbound[peer.id] == nil {
+        for peer in desiredPeers where peer.id != identity.node && outbound[peer.id] == nil {
             outbound[peer.id] = OutboundLink(to: peer, links: self, seed: random.next())
         }
     }
@@ -184,7 +173,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     public func request(
         _ frame: Frame, to peer: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion
     ) {
-        func fail(_ error: PeerError) { enqueueDelivery { _ in completion(.failure(error)) } }
+        func fail(_ error: PeerError) { deliveries.enqueue { _ in completion(.failure(error)) } }
         guard frame.body.count <= Envelope.maxBodyBytes else { return fail(.tooLarge(bytes: frame.body.count)) }
         guard phase == .running else { return fail(.shutDown) }
         guard let link = outbound[peer] else {
@@ -198,7 +187,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         _ frame: Frame, at address: Address, within limit: Duration,
         _ completion: @escaping @Sendable (Result<IdentifiedResponse, PeerError>) -> Void
     ) {
-        func fail(_ error: PeerError) { enqueueDelivery { _ in completion(.failure(error)) } }
+        func fail(_ error: PeerError) { deliveries.enqueue { _ in completion(.failure(error)) } }
         guard frame.body.count <= Envelope.maxBodyBytes else { return fail(.tooLarge(bytes: frame.body.count)) }
         guard phase == .running else { return fail(.shutDown) }
         guard temporaryCount < tuning.temporaryLinks else { return fail(.overloaded) }
@@ -287,25 +276,16 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         stalled?.close(.violation(.unfinishedFrame))
     }
 
-    func handleSocketOpened() { openSockets += 1 }
-
-    func handleSocketClosed() {
-        openSockets -= 1
-        guard openSockets == 0, let onAllClosed else { return }
-        self.onAllClosed = nil
-        onAllClosed()
-    }
-
     func completeRequest(_ caller: RequestCaller, _ result: Result<Frame, PeerError>, from connection: Connection) {
         switch caller {
-        case .peer(let completion): enqueueDelivery { _ in completion(result) }
+        case .peer(let completion): deliveries.enqueue { _ in completion(result) }
         case .address(let completion):
             let response = result.flatMap { frame -> Result<IdentifiedResponse, PeerError> in
                 // A node that has responded has always sent a hello.
                 guard let peer = connection.peer else { return .failure(.unreachable(.noHello)) }
                 return .success(IdentifiedResponse(peer: peer.node, cluster: peer.cluster, frame: frame))
             }
-            enqueueDelivery { _ in completion(response) }
+            deliveries.enqueue { _ in completion(response) }
             connection.close(.closed)
         }
     }
@@ -315,17 +295,17 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     func connectionOpened(_ connection: Connection, version: UInt16) {
         guard case .accepted = connection.role, let peer = connection.peer else { return }
         linkCounters.accepted += 1
-        enqueueDelivery { $0?.peerEvent(.accepted(peer.node)) }
+        deliveries.enqueue { $0?.peerEvent(.accepted(peer.node)) }
     }
 
     func handleFrame(_ envelope: Envelope, on connection: Connection) {
         guard let peer = connection.peer?.node else { return }
-        if envelope.kind == .message { return enqueueDelivery { $0?.received(message: envelope.frame, from: peer) } }
-        let (number, sequence) = (envelope.number, connection.inboundRequestCount)
+        if envelope.kind == .message { return deliveries.enqueue { $0?.received(message: envelope.frame, from: peer) } }
+        let (number, sequence) = (envelope.number, connection.inboundRequests.lastSequence)
         let reply: PeerReply = { [weak self, connection = connection.number] frame in
             self?.otherConnections[connection]?.sendResponse(frame, number: number, sequence: sequence)
         }
-        enqueueDelivery { $0?.received(request: envelope.frame, from: peer, reply: reply) }
+        deliveries.enqueue { $0?.received(request: envelope.frame, from: peer, reply: reply) }
     }
 
     func connectionEnded(_ connection: Connection, _ end: LinkEnd) {
@@ -336,10 +316,10 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         }
         acceptedCount -= 1
         if connection.isEstablished, let peer = connection.peer {
-            enqueueDelivery { $0?.peerEvent(.acceptedEnded(peer.node, end)) }
+            deliveries.enqueue { $0?.peerEvent(.acceptedEnded(peer.node, end)) }
         } else {
             let remote = connection.remote?.description ?? "unknown"
-            enqueueDelivery { $0?.peerEvent(.rejected(from: remote, end)) }
+            deliveries.enqueue { $0?.peerEvent(.rejected(from: remote, end)) }
         }
         linkCounters.count(end, established: connection.isEstablished)
     }
@@ -356,26 +336,6 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         let due = flushes
         flushes = []
         for connection in due { connection.flush() }
-    }
-
-    /// Queues a callback to the delegate or a caller, so that it never runs inside their own call. It runs at the end
-    /// of the current connection event (`runDeliveries`), or after the event loop's other jobs.
-    func enqueueDelivery(_ delivery: @escaping ((any PeerDelegate)?) -> Void) {
-        deliveries.append(delivery)
-        guard deliveries.count == 1, !isDelivering else { return }
-        scheduler.execute { [self] in runDeliveries() }
-    }
-
-    /// Runs the queued callbacks. Must be the last action of an event handler.
-    func runDeliveries() {
-        guard !isDelivering, !deliveries.isEmpty else { return }
-        isDelivering = true
-        while !deliveries.isEmpty {
-            let batch = deliveries
-            deliveries = []
-            for delivery in batch { delivery(delegate) }
-        }
-        isDelivering = false
     }
 }
 

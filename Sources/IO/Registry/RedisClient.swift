@@ -54,17 +54,12 @@ final class RedisClient: @unchecked Sendable {
     private var probeDue = Instant.zero
     private var shutdownHook = 0
 
-    /// The server's run ID at the last handshake.
-    private var runID: [UInt8]?
-    private var hasConnectedBefore = false
-    private var sentinel: [UInt8]?
+    private var dataLoss = DataLossDetector()
     private var digests: [RedisScript: [UInt8]] = [:]  // Bound: one entry per script.
     /// See `Registry.warning`.
     private(set) var warning: String?
     private var memoryDue = Instant.zero
-    private var isSharded = false
-    /// The servers of a Redis Cluster, as last reported by one of them.
-    private var knownServers: [Address] = []
+    private var topology: RedisTopology
     /// Whether a `MOVED` redirect has been followed in the current connection attempt.
     private var hasFollowedRedirect = false
     /// The TLS configuration. Nil without TLS, or until the files have been read.
@@ -78,19 +73,17 @@ final class RedisClient: @unchecked Sendable {
         self.url = url
         self.cluster = cluster
         self.settings = settings
+        topology = RedisTopology(configuredServer: Address(host: url.host, port: url.port))
         random = SeededGenerator(seed: seed)
     }
 
     var isConnected: Bool { if case .open = state { true } else { false } }
     /// The prefix of every key.
-    var prefix: String { isSharded ? taggedPrefix : plainPrefix }
+    var prefix: String { topology.isSharded ? taggedPrefix : plainPrefix }
     private var plainPrefix: String { "apus:\(cluster):" }
     private var taggedPrefix: String { "apus:{\(cluster)}:" }
 
-    private var configuredServer: Address { Address(host: url.host, port: url.port) }
-    /// The servers that connection attempts cycle through.
-    private var candidates: [Address] { [configuredServer] + knownServers.filter { $0 != configuredServer } }
-    private var candidate: Address { candidates[failures % candidates.count] }
+    private var candidate: Address { topology.server(afterFailures: failures) }
 
     func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) {
         guard case .idle = state else { preconditionFailure("The Redis client was already started.") }
@@ -211,7 +204,7 @@ final class RedisClient: @unchecked Sendable {
             // If a host has several addresses, each cycle tries the next one.
             case .success(let hosts):
                 dial(
-                    Address(host: hosts[failures / candidates.count % hosts.count], port: server.port), serverName: name
+                    Address(host: hosts[topology.completedCycles(afterFailures: failures) % hosts.count], port: server.port), serverName: name
                 )
             case .failure(let error): backOff(after: .unavailable(error.description))
             }
@@ -283,8 +276,7 @@ final class RedisClient: @unchecked Sendable {
         }
         let serverInfo = remaining.popFirst()
         let runID = Self.field("run_id", of: serverInfo)
-        // An ACL may deny INFO, and compatible servers may omit the run ID. Every reconnection then counts as a data
-        // loss.
+        // An error reply is acceptable, because an ACL may deny INFO.
         switch serverInfo {
         case .error?: break
         case .bytes(let info)? where info.contains(UInt8(ascii: ":")): break
@@ -303,20 +295,16 @@ final class RedisClient: @unchecked Sendable {
                     """))
         }
         warning = Self.memoryWarning(about: remaining.popFirst(), at: link.address)
-        isSharded = RedisSharding.needsHashTags(probeReply: remaining.popFirst(), mode: mode)
-        // A remembered address may have been reassigned to an unrelated server.
-        guard isSharded || candidate == configuredServer else {
+        let isSharded = RedisSharding.needsHashTags(probeReply: remaining.popFirst(), mode: mode)
+        guard topology.recordHandshake(isSharded: isSharded, afterFailures: failures) else {
             return link.close(.refused("Redis at \(link.address) is no longer part of the Redis Cluster"))
         }
-        if !isSharded { knownServers = [] }
         digests = [:]
         for (script, reply) in zip(RedisScript.allCases, remaining) {
             // Without a digest, the script's source is sent each time, and any error surfaces then.
             if case .bytes(let digest) = reply, digest.count == 40 { digests[script] = digest }
         }
-        let isOtherRun = hasConnectedBefore && (runID == nil || self.runID != runID)
-        hasConnectedBefore = true
-        self.runID = runID
+        let isOtherRun = dataLoss.recordRunID(runID)
         checkSentinel(on: link) { [weak self, attempt] isFresh in
             guard let self, attempt == self.attempt else { return }
             state = .open(link)
@@ -329,11 +317,10 @@ final class RedisClient: @unchecked Sendable {
 
     /// Refreshes the list of Redis Cluster servers. Keeps the previous list if the ACL denies the command.
     private func refreshKnownServers(on link: RedisLink) {
-        guard isSharded else { return }
+        guard topology.isSharded else { return }
         pipeline([["CLUSTER", "SLOTS"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
-            let servers = RedisSharding.servers(in: values.first, from: link.address)
-            if !servers.isEmpty { knownServers = servers }
+            topology.recordServers(RedisSharding.servers(in: values.first, from: link.address))
         }
     }
 
@@ -356,9 +343,8 @@ final class RedisClient: @unchecked Sendable {
         pipeline([["SET", key, .text(value), "NX"], ["GET", key]], on: link) { [weak self] result in
             guard let self, case .success(let values) = result else { return }
             if case .bytes(let present) = values[1], present.count == value.utf8.count {
-                let isFresh = values[0].isOK || (sentinel != nil && sentinel != present)
-                sentinel = present
-                completion(isFresh)
+                let hasChanged = dataLoss.recordSentinel(present)
+                completion(values[0].isOK || hasChanged)
             } else if case .error(let text) = values[1], !text.hasPrefix("WRONGTYPE") {
                 if case .handshaking = state, !hasFollowedRedirect,
                     let shard = RedisSharding.redirect(in: text, from: link.address)
@@ -379,7 +365,7 @@ final class RedisClient: @unchecked Sendable {
                         return link.close(
                             .refused("Redis at \(link.address) rejected a test write with \(values[0].kind)"))
                     }
-                    sentinel = Array(value.utf8)
+                    dataLoss.recordSentinel(Array(value.utf8))
                     completion(true)
                 }
             }

@@ -49,19 +49,11 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     private var isTurnRecorded = false
     private var turnEnd = TurnEnd()
-    /// The start of the current turn, on CLOCK_BOOTTIME. Nil while the loop waits for I/O.
-    private var turnStartedAt: Instant?
-    /// The thread's CPU time at the last measurement. Waiting for I/O adds no CPU time.
-    private var lastCPUTime = Instant.zero
-    /// The total duration of the turns since the thread's CPU time was last read.
-    private var unmeasuredTime = Duration.zero
-    /// Turn duration statistics. Must be read on the loop.
-    public private(set) var turnStats = LoopTurnStats()
+    private var turnMeter = TurnMeter()
     /// When the loop last started a job, a callback or a wait, on CLOCK_BOOTTIME.
     private var lastActivityAt = LoopClock.boottime()
     private var isClosing = false
-    private var hooks: [(id: Int, run: @Sendable () -> Void)] = []
-    private var lastHookID = 0
+    private var shutdownHooks = ShutdownHooks()
     private var pauseObserver: (threshold: Duration, report: @Sendable (Duration) -> Void)?
 
     private enum Lifecycle {
@@ -161,6 +153,9 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// The number and time of the most recent turn. Thread-safe.
     public var lastTurn: LoopTurn { clock.lastTurn }
 
+    /// Turn duration statistics. Must be read on the loop.
+    public var turnStats: LoopTurnStats { turnMeter.stats }
+
     /// Calls `report` whenever the loop was paused for longer than `threshold`, before the next callback or job runs.
     ///
     /// A pause is the time on CLOCK_BOOTTIME between two consecutive starts of a job, a callback or a wait, so a slow
@@ -179,14 +174,12 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     public func addShutdownHook(_ hook: @escaping @Sendable () -> Void) -> Int {
         assertCurrent()
         precondition(!isClosing, "The loop is shutting down: check `isShuttingDown` first.")
-        lastHookID += 1
-        hooks.append((lastHookID, hook))
-        return lastHookID
+        return shutdownHooks.add(hook)
     }
 
     public func removeShutdownHook(_ id: Int) {
         assertCurrent()
-        hooks.removeAll { $0.id == id }
+        shutdownHooks.remove(id)
     }
 
     /// Whether shutdown has begun, after which no new handles can be opened. Must be read on the loop.
@@ -199,7 +192,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         guard !isTurnRecorded else { return checkForPause() }
         isTurnRecorded = true
         recordActivity(isNewTurn: true)
-        turnStartedAt = lastActivityAt
+        turnMeter.beginTurn(at: lastActivityAt)
     }
 
     private func recordActivity(isNewTurn: Bool) {
@@ -337,19 +330,8 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         } else {
             uv_idle_stop(idleHandle)
         }
-        if let turnStartedAt { measureTurn(wallTime: LoopClock.boottime() - turnStartedAt) }
-        turnStartedAt = nil
+        turnMeter.endTurn()
         isTurnRecorded = false
-    }
-
-    /// Records the duration of a turn. Reading the thread's CPU clock takes a system call, so it is read only once per
-    /// millisecond of turns. A turn's CPU time can therefore be overstated by up to a millisecond.
-    private func measureTurn(wallTime: Duration) {
-        unmeasuredTime += wallTime
-        guard unmeasuredTime >= .milliseconds(1) else { return turnStats.add(wallTime: wallTime, cpuTime: wallTime) }
-        let cpuTime = LoopClock.threadCPUTime()
-        turnStats.add(wallTime: wallTime, cpuTime: min(wallTime, cpuTime - lastCPUTime))
-        (lastCPUTime, unmeasuredTime) = (cpuTime, .zero)
     }
 
     /// Runs the shutdown hooks and cancels all timers, on the loop. `uv_run` returns once the affected handles have
@@ -357,9 +339,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private func closeComponents() {
         isClosing = true
         for job in turnEnd.takeAll() { job() }
-        let hooks = hooks
-        self.hooks = []
-        for hook in hooks { hook.run() }
+        for hook in shutdownHooks.takeAll() { hook() }
         pauseObserver = nil
         for handle in internalHandles { uv_unref(handle) }
         uv_walk(

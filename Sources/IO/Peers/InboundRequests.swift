@@ -1,0 +1,26 @@
+import ApusPrimitives
+
+/// The requests that have arrived on a connection and have no response yet.
+///
+/// Request numbers wrap around after 2^32 requests, so each request also gets a sequence number that never repeats. Some
+/// requests never get a response, so entries expire once no caller can still be waiting.
+struct InboundRequests {
+    /// The sequence number for each request number.
+    private var pending = Table<UInt32, UInt64>(
+        "link_requests", limit: Limits.requestsInFlight, age: Limits.requestTimeout, whenFull: .reject)
+    /// The sequence number of the most recent request.
+    private(set) var lastSequence: UInt64 = 0
+
+    /// Records a request. Returns false if its number is in use, or if too many requests are pending.
+    mutating func add(_ number: UInt32, at now: Instant) -> Bool {
+        lastSequence += 1
+        return pending.value(of: number, at: now) == nil && pending.set(number, to: lastSequence, at: now)
+    }
+
+    /// Removes a request. Returns false if the request has expired or already has a response.
+    mutating func remove(_ number: UInt32, sequence: UInt64, at now: Instant) -> Bool {
+        guard pending.value(of: number, at: now) == sequence else { return false }
+        pending.remove(number)
+        return true
+    }
+}
