@@ -1,5 +1,5 @@
 public import ApusMembership
-import ApusPrimitives
+public import ApusPrimitives
 
 /// The reason why a gossip datagram is rejected.
 public enum GossipDecodingError: Error, Equatable, Sendable {

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusTaskLedger
 
 // Encodes ledger entries. Journals store the event tags, so a tag must never get a new meaning.

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusTaskLedger
 
 extension ByteWriter {

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 
 // Encodes names that follow a message's list of task types. The names are a numbered field, so that earlier releases
 // skip them.
@@ -10,12 +10,12 @@ extension ByteWriter {
 
 extension ByteReader {
     /// Reads the trailing names, which must be the last value of their message.
-    public mutating func readTrailingNames(upTo limit: Int, _ what: String) throws(WireError) -> [String] {
+    public mutating func readTrailingNames(upTo limit: Int, _ field: String) throws(WireError) -> [String] {
         var names: [String] = []
         try readFields(isLast: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
-            names = try reader.readArray(upTo: limit, what) { reader throws(WireError) in
-                try reader.readString(upTo: Limits.nameBytes, what)
+            names = try reader.readArray(upTo: limit, field) { reader throws(WireError) in
+                try reader.readString(upTo: Limits.nameBytes, field)
             }
             return true
         }

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusTaskLedger
 
 // Encodes unique keys, waits and groups, which Apus 1.1 cannot read. Nodes write these values only if the view's

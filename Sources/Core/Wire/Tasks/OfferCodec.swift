@@ -1,16 +1,16 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusTaskLedger
 
 // Encodes the trailing fields of a worker's lease request and of its response. An owner that does not know these fields
 // leases its own next tasks, and sends no offers.
 
 extension ByteWriter {
-    public mutating func writeLeaseRequestFields(_ visit: WorkerLeaseRequest) {
-        writeField(1, visit.preferredTasks, unless: []) { writer, tasks in
+    public mutating func writeLeaseRequestFields(_ request: WorkerLeaseRequest) {
+        writeField(1, request.preferredTasks, unless: []) { writer, tasks in
             writer.writeArray(tasks) { $0.writeTaskID($1) }
         }
-        writeField(2, visit.offerLimit, unless: 0) { $0.writeVarint(UInt64(max(0, $1))) }
-        writeField(3, visit.sortKeyLimit) { $0.writeInstant($1) }
+        writeField(2, request.offerLimit, unless: 0) { $0.writeVarint(UInt64(max(0, $1))) }
+        writeField(3, request.sortKeyLimit) { $0.writeInstant($1) }
     }
 
     public mutating func writeWorkerGrantFields(_ grant: WorkerGrant) {
@@ -32,7 +32,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    public mutating func readLeaseRequestFields(of visit: inout WorkerLeaseRequest) throws(WireError) {
+    public mutating func readLeaseRequestFields(of request: inout WorkerLeaseRequest) throws(WireError) {
         var (chosen, offers, bound): ([TaskID], Int, Instant?) = ([], 0, nil)
         try readFields(isLast: true) { reader, number throws(WireError) in
             switch number {
@@ -44,9 +44,9 @@ extension ByteReader {
             }
             return true
         }
-        visit.preferredTasks = chosen
-        visit.offerLimit = offers
-        visit.sortKeyLimit = bound
+        request.preferredTasks = chosen
+        request.offerLimit = offers
+        request.sortKeyLimit = bound
     }
 
     public mutating func readWorkerGrantFields(of grant: inout WorkerGrant) throws(WireError) {

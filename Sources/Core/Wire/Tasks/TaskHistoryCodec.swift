@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusTaskLedger
 
 // Encodes the events of a task before its current attempt. Each step takes about 30 bytes, excluding its error.

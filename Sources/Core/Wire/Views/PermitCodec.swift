@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusViews
 
 // Encodes the requests and replies for the permit that a node needs to start tasks (rule R3). These messages are small

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusViews
 
 // Encodes the cluster settings and settings changes. A queue with one setting takes about 10 bytes plus its name.
