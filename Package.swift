@@ -226,6 +226,8 @@ let package = Package(
         // Test support: generates inputs for parsers, and scales property tests.
         .target(
             name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Support/Mutator", swiftSettings: strict),
+        // Test support: waits for values from callbacks.
+        .target(name: "ApusValueCollector", path: "Tests/Support/ValueCollector", swiftSettings: strict),
         tests("PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
         tests("DigestsTests", ["ApusDigests"]),
         tests("SecurityTests", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),
@@ -242,7 +244,7 @@ let package = Package(
             "WireTests",
             ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusMutator"],
             exclude: ["Formats"]),
-        tests("EventLoopTests", ["ApusPrimitives", "ApusEventLoop"]),
+        tests("EventLoopTests", ["ApusPrimitives", "ApusEventLoop", "ApusValueCollector"]),
         tests(
             "NodeTests",
             [
@@ -250,7 +252,7 @@ let package = Package(
                 logging, "ApusMutator",
             ]),
         tests("JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
-        tests("RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator"]),
+        tests("RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator", "ApusValueCollector"]),
         tests(
             "TaskHandlersTests",
             [

@@ -1,3 +1,4 @@
+import ApusValueCollector
 import Foundation
 import Glibc
 import Testing

@@ -1,3 +1,4 @@
+import ApusValueCollector
 import ApusPrimitives
 import Dispatch
 import Synchronization

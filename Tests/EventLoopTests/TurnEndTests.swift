@@ -1,3 +1,4 @@
+import ApusValueCollector
 import ApusEventLoop
 import Testing
 

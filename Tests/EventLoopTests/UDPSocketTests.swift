@@ -1,3 +1,4 @@
+import ApusValueCollector
 import ApusPrimitives
 import Glibc
 import Testing

@@ -2,9 +2,9 @@ import Dispatch
 import Synchronization
 
 /// Collects values from callbacks, and lets a test wait for them with a timeout.
-final class ValueCollector<Value: Sendable>: Sendable {
-    struct TimeoutError: Error, CustomStringConvertible {
-        let description: String
+package final class ValueCollector<Value: Sendable>: Sendable {
+    package struct TimeoutError: Error, CustomStringConvertible {
+        package let description: String
     }
 
     private struct Waiter {
@@ -20,9 +20,11 @@ final class ValueCollector<Value: Sendable>: Sendable {
 
     private let state = Mutex(State())
 
-    var values: [Value] { state.withLock { $0.values } }
+    package init() {}
 
-    func append(_ value: Value) {
+    package var values: [Value] { state.withLock { $0.values } }
+
+    package func append(_ value: Value) {
         let satisfied = state.withLock { state in
             state.values.append(value)
             let satisfied = state.waiters.filter { $0.value.condition(state.values) }
@@ -34,7 +36,7 @@ final class ValueCollector<Value: Sendable>: Sendable {
 
     /// Waits until the collected values satisfy the condition, and returns them. Throws on timeout.
     @discardableResult
-    func wait(
+    package func wait(
         within timeout: Duration = .seconds(20), until condition: @escaping @Sendable ([Value]) -> Bool
     ) async throws -> [Value] {
         let found: [Value]? = await withCheckedContinuation { continuation in
@@ -60,7 +62,7 @@ final class ValueCollector<Value: Sendable>: Sendable {
     }
 
     @discardableResult
-    func wait(count: Int, within timeout: Duration = .seconds(20)) async throws -> [Value] {
+    package func wait(count: Int, within timeout: Duration = .seconds(20)) async throws -> [Value] {
         try await wait(within: timeout) { $0.count >= count }
     }
 }
