@@ -10,7 +10,7 @@ import Testing
 
     init() throws { work = try Workspace() }
 
-    private func runQuery(_ cells: [String], _ options: String = "", _ clauses: String) async throws -> JSONValue {
+    private func runQuery(_ cells: [String], _ options: String = "", _ clauses: String) async throws -> OrderedJSON {
         let text = "a\tb\n" + cells.map { "\($0)\tx\n" }.joined()
         let input = #"{"format":"csv","text":\#(quoted(text))\#(options.isEmpty ? "" : ",")\#(options)}"#
         return try await work.run("data", #"{"input":\#(input),\#(clauses)}"#)

@@ -10,11 +10,11 @@ import Testing
     @Test(.enabled(if: Oracle.hasPython, "python3 is missing")) func csvReaderAgreesWithPython() throws {
         var generator = SeededGenerator(seed: 7)
         let alphabet = Array("aé,,\"\"\n\r x;").map(String.init) + ["\r\n", "\"a\"", "\"\""]
-        var cases: [JSONValue] = []
+        var cases: [OrderedJSON] = []
         for _ in 0..<3000 {
             let length = Int.random(in: 0...14, using: &generator)
             let text = (0..<length).compactMap { _ in alphabet.randomElement(using: &generator) }.joined()
-            var read = JSONValue.null
+            var read = OrderedJSON.null
             // Rejected input is compared too, as null.
             if let records = try? Self.records(text) {
                 read = .array(records.map { .array($0.map { .string($0) }) })
@@ -62,7 +62,7 @@ import Testing
             let wild = Double.random(in: -1...1, using: &generator) * scale
             csv += "\(group),\(whole),\(real),\(Int.random(in: 0..<9, using: &generator) == 0 ? "" : String(wild))\n"
         }
-        var aggregates: [JSONValue] = []
+        var aggregates: [OrderedJSON] = []
         for column in ["whole", "real", "wild"] {
             for operation in ["count", "sum", "mean", "min", "max", "median", "std", "var"] {
                 aggregates.append(.object([.init("op", .string(operation)), .init("column", .string(column))]))
@@ -78,7 +78,7 @@ import Testing
         let work = try Workspace()
         let result = try await work.run(
             "data",
-            JSONValue.object([
+            OrderedJSON.object([
                 .init("input", .object([.init("format", .string("csv")), .init("text", .string(csv))])),
                 .init("group_by", .array([.string("group")])), .init("aggregate", .array(aggregates)),
             ]).rendered)

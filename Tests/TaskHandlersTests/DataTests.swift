@@ -72,9 +72,9 @@ import Testing
         let result = try await work.run("data", query(clauses))
         let columns = try #require(result["columns"]).elements
         let values = try #require(result["rows"]).elements.map { row in
-            JSONValue.array(columns.map { row[$0.text ?? ""] ?? .string("missing") })
+            OrderedJSON.array(columns.map { row[$0.text ?? ""] ?? .string("missing") })
         }
-        #expect(JSONValue.array(values).rendered == rows)
+        #expect(OrderedJSON.array(values).rendered == rows)
         #expect(result["input_rows"]?.count == 4)
     }
 
@@ -186,7 +186,7 @@ import Testing
     }
 
     @Test func integerSumsAreExactAndInfiniteSumsFail() async throws {
-        func sum(_ values: String) async throws -> JSONValue? {
+        func sum(_ values: String) async throws -> OrderedJSON? {
             let payload =
                 #"{"input":{"format":"csv","text":"a\n\#(values)"},"#
                 + #""aggregate":[{"op":"sum","column":"a","as":"s"}]}"#

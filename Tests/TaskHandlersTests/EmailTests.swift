@@ -121,7 +121,7 @@ import Testing
 
     /// Uses Python's email parser as the oracle: it must find no defects and read back every field.
     @Test(.enabled(if: Oracle.hasPython, "python3 is required")) func pythonParsesEveryGeneratedEmail() async throws {
-        var cases: [JSONValue] = []
+        var cases: [OrderedJSON] = []
         for (number, payload) in try Self.payloads().enumerated() {
             let result = try await work.run("email", payload.rendered, id: UInt64(number))
             let path = try #require(result["path"]?.text)
@@ -132,7 +132,7 @@ import Testing
     }
 
     /// Returns fixed edge cases, followed by random payloads made of characters that are hard to encode.
-    private static func payloads() throws -> [JSONValue] {
+    private static func payloads() throws -> [OrderedJSON] {
         let long = String(repeating: "word ", count: 100) + "end"
         let unbroken = String(repeating: "x", count: 1500)
         var payloads = try [

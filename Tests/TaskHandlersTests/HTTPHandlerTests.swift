@@ -14,7 +14,7 @@ import Testing
 
     init() throws { work = try Workspace() }
 
-    private func run(_ payload: String) async throws -> JSONValue { try await work.run("http", payload) }
+    private func run(_ payload: String) async throws -> OrderedJSON { try await work.run("http", payload) }
     private func failure(_ payload: String) async throws -> HandlerError { try await work.failure("http", payload) }
 
     @Test func sendsTheRequestAndReturnsTheResponse() async throws {
@@ -148,7 +148,7 @@ import Testing
             return response
         }
         let received = try await run("{\"url\":\"\(server.url)\"}")["headers"]?["set-cookie"]
-        #expect(received == (count == 1 ? .string(cookies[0]) : .array(cookies.map(JSONValue.string))))
+        #expect(received == (count == 1 ? .string(cookies[0]) : .array(cookies.map(OrderedJSON.string))))
         await server.stop()
     }
 

@@ -46,7 +46,7 @@ final class Workspace: Sendable {
 
     func run(
         _ type: String, _ payload: String, id: UInt64 = 1, attempt: UInt32 = 1
-    ) async throws -> JSONValue {
+    ) async throws -> OrderedJSON {
         let handler = try #require(BuiltinHandlers.all(http: http).first { $0.taskType == type })
         return try JSONParser.parse(
             try await handler.run(try self.attempt(Array(payload.utf8), id: id, attempt: attempt)))
@@ -63,8 +63,8 @@ extension HTTPFields {
     subscript(name: String) -> String? { HTTPField.Name(name).flatMap { self[$0] } }
 }
 
-extension JSONValue {
-    subscript(name: String) -> JSONValue? {
+extension OrderedJSON {
+    subscript(name: String) -> OrderedJSON? {
         guard case .object(let members) = self else { return nil }
         return members.first { $0.name == name }?.value
     }
@@ -79,7 +79,7 @@ extension JSONValue {
         return Int(value)
     }
 
-    var elements: [JSONValue] {
+    var elements: [OrderedJSON] {
         guard case .array(let elements) = self else { return [] }
         return elements
     }
@@ -89,7 +89,7 @@ extension JSONValue {
 }
 
 /// Returns `text` as a JSON string literal.
-func quoted(_ text: String) -> String { JSONValue.string(text).rendered }
+func quoted(_ text: String) -> String { OrderedJSON.string(text).rendered }
 
 /// Runs Python as an independent reference implementation. The test script installs the required packages; a test whose
 /// package is missing is reported as skipped.
@@ -109,7 +109,7 @@ enum Oracle {
 
     /// Runs `script` with the JSON `input` in the variable `data`, and returns the value that the script passes to
     /// `answer`.
-    static func evaluate(_ script: String, _ input: JSONValue) throws -> JSONValue {
+    static func evaluate(_ script: String, _ input: OrderedJSON) throws -> OrderedJSON {
         let file = FileManager.default.temporaryDirectory.path + "/apus-oracle-\(UUID().uuidString)"
         try Data(input.bytes).write(to: URL(fileURLWithPath: file))
         // A leftover temporary file does not affect the result.
@@ -140,7 +140,7 @@ enum Oracle {
 
         /// Returns the next JSON line. Blocks on a dedicated thread, because the script may be waiting for a task that
         /// needs a thread of Swift's pool.
-        func readJSONLine() async throws -> JSONValue {
+        func readJSONLine() async throws -> OrderedJSON {
             let descriptor = output.fileHandleForReading.fileDescriptor
             let line: [UInt8] = await withCheckedContinuation { continuation in
                 Thread.detachNewThread {

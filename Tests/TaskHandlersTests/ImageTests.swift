@@ -173,7 +173,7 @@ import Testing
     /// Uses Pillow as the oracle for sizes and colors, with a tolerance for JPEG loss and a different scaling filter.
     @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is required")) func outputAgreesWithPillow() async throws {
         let inputs = try Oracle.evaluate(Self.generateScript, .null)
-        var results: [JSONValue] = []
+        var results: [OrderedJSON] = []
         for (number, input) in inputs.elements.enumerated() {
             for (index, options) in [
                 "\"operation\":\"thumbnail\",\"width\":64,\"height\":64",

@@ -6,7 +6,7 @@ import Testing
 @Suite struct JSONParserTests {
     private static let unrepresentableJSON = Array(#"{"url":"u","json":{"a":1,"a":2,"b":[1e400]}}"#.utf8)
 
-    /// A payload that the API has accepted must be forwardable, even if `JSONValue` cannot represent it.
+    /// A payload that the API has accepted must be forwardable, even if `OrderedJSON` cannot represent it.
     @Test func passthroughFieldAllowsDuplicateKeysAndHugeNumbers() throws {
         #expect(throws: HandlerError.self) { try JSONParser.parse(Self.unrepresentableJSON) }
         _ = try JSONParser.parse(Self.unrepresentableJSON, verbatimMember: "json")

@@ -74,7 +74,7 @@ import Testing
         controller.stop()
         """
 
-    private func send(_ address: String, _ payload: String) async throws -> JSONValue {
+    private func send(_ address: String, _ payload: String) async throws -> OrderedJSON {
         let handler = EmailHandler(server: try MailServer(address))
         return try JSONParser.parse(try await handler.run(try work.attempt(Array(payload.utf8))))
     }

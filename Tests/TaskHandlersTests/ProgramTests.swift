@@ -41,7 +41,7 @@ import Testing
         let large = String(repeating: "x", count: 1 << 20)
         #expect(
             try await run(#"{"program":"words","arguments":["a b","c\"d"],"input":"\#(large)"}"#)
-                == JSONValue.string("a b\nc\"d\n1\n\(workspace.path)\n\n").rendered)
+                == OrderedJSON.string("a b\nc\"d\n1\n\(workspace.path)\n\n").rendered)
         try installProgram("large", "head -c 3000000 /dev/zero | tr '\\0' 7")
         #expect(try await run(#"{"program":"large"}"#) == String(repeating: "7", count: 3_000_000))
         try installProgram("silent", "exit 0")

@@ -33,7 +33,7 @@ import Testing
         return try #require(all.first { $0.taskType == type })
     }
 
-    private func run(_ type: String, _ payload: String) async throws -> JSONValue {
+    private func run(_ type: String, _ payload: String) async throws -> OrderedJSON {
         try JSONParser.parse(try await handler(type).run(try work.attempt(Array(payload.utf8))))
     }
 

@@ -52,12 +52,12 @@ public final class BackupHandler: TaskHandler {
             page = try await self.fetchPage(after: next)
         }
         let last = page.lines.dropLast().split(separator: 0x0A).last ?? []
-        let result: [JSONValue.Member] = [
+        let result: [OrderedJSON.Member] = [
             .init("name", .string(name.text)), .init("node", .string(attempt.node.rawValue)),
             .init("bytes", .integer(Int64(bytes))), try await sink.finish(),
             .init("contents", try JSONParser.parse(Array(last))),
         ]
-        return JSONValue.object(result).bytes
+        return OrderedJSON.object(result).bytes
     }
 
     /// Fetches one page of the backup. Retries during a failover, because a new attempt would restart from the first
@@ -92,7 +92,7 @@ public final class BackupHandler: TaskHandler {
 protocol BackupSink {
     mutating func add(_ lines: [UInt8]) async throws
     /// Completes the backup, and returns the result field that describes where it was stored.
-    mutating func finish() async throws -> JSONValue.Member
+    mutating func finish() async throws -> OrderedJSON.Member
 }
 
 /// The file name of a backup, such as `apus-CLUSTER-20260131T235959.123Z.ndjson`. A cluster's backups sort

@@ -53,7 +53,7 @@ final class DirectoryBackupSink: BackupSink {
         try await OffloadPool.shared.run { [file, temporary] _ in try file.write(lines, temporary) }
     }
 
-    func finish() async throws -> JSONValue.Member {
+    func finish() async throws -> OrderedJSON.Member {
         let final = "\(path)/\(name.text)"
         try await OffloadPool.shared.run { [file, temporary, path, name, keep] _ in
             guard fdatasync(file.number) == 0 else { throw Descriptor.errnoError("sync", temporary) }

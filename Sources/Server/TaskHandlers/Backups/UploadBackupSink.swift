@@ -13,7 +13,7 @@ struct UploadBackupSink: BackupSink {
     static let maxBodyBytes = 256 << 20
 
     private let url: String
-    private let headers: JSONValue
+    private let headers: OrderedJSON
     private let attempt: TaskAttempt
     private let client: OutboundHTTP
     private let secrets: SecretDirectory?
@@ -36,7 +36,7 @@ struct UploadBackupSink: BackupSink {
     private func makeRequest() throws(HandlerError) -> (HTTPRequest, SecretMask) {
         // Pad the part number with zeros, so that the names sort in numeric order.
         let part = String(String(1_000_001 + parts).dropFirst())
-        let payload = JSONValue.object([
+        let payload = OrderedJSON.object([
             .init("url", .string(url.replacing("{part}", with: part))), .init("method", .string("PUT")),
             .init("headers", headers),
         ])
@@ -59,7 +59,7 @@ struct UploadBackupSink: BackupSink {
         body += lines
     }
 
-    mutating func finish() async throws -> JSONValue.Member {
+    mutating func finish() async throws -> OrderedJSON.Member {
         try await uploadPart()
         return .init("parts", .integer(Int64(parts)))
     }

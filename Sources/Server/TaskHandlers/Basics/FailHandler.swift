@@ -25,7 +25,7 @@ struct FailHandler: TaskHandler {
         let retryAfterSeconds = try fields.number("retry_after", in: 0...Double(Limits.retryAfterMilliseconds) / 1000)
         try await RunRecord.write(attempt, to: try fields.string(RunRecord.fieldName))
         if let times, Int(attempt.number) > times {
-            return JSONValue.object([.init("attempt", .integer(Int64(attempt.number)))]).bytes
+            return OrderedJSON.object([.init("attempt", .integer(Int64(attempt.number)))]).bytes
         }
         throw HandlerError(
             type: "asked_to_fail", message: message, isRetryable: isRetryable,

@@ -65,7 +65,7 @@ struct ForEachHandler: TaskHandler {
             if let then { tasks.append(then) }
             if !tasks.isEmpty { ids = try await workflow.add(tasks) }
         }
-        return JSONValue.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
+        return OrderedJSON.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
     }
 
     private static let batchBound = Bound(count: Limits.workflowTasks, bytes: Limits.workflowBytes)
@@ -106,7 +106,7 @@ struct ForEachHandler: TaskHandler {
         return start + tail
     }
 
-    private func resolveItems(_ fields: Fields, _ attempt: TaskAttempt) async throws -> [JSONValue] {
+    private func resolveItems(_ fields: Fields, _ attempt: TaskAttempt) async throws -> [OrderedJSON] {
         let from = try fields.string("from")
         if let given = fields.value("items") {
             guard from == nil else { throw fields.fieldError("from", "cannot be combined with \"items\"") }
@@ -128,7 +128,7 @@ struct ForEachHandler: TaskHandler {
         return try arrayItems(member.value, "field \"\(from)\" in the result of task \(parent.id)")
     }
 
-    private func arrayItems(_ value: JSONValue, _ place: String) throws(HandlerError) -> [JSONValue] {
+    private func arrayItems(_ value: OrderedJSON, _ place: String) throws(HandlerError) -> [OrderedJSON] {
         guard case .array(let items) = value else {
             throw .invalidPayload("\(place) is \(value.kind), expected an array")
         }

@@ -36,7 +36,7 @@ struct GatherHandler: TaskHandler {
         if json.last != UInt8(ascii: "[") { json.append(UInt8(ascii: ",")) }
         let result = try await attempt.result(of: parent)
         json += #"{"id":"\#(parent.id)","#.utf8
-        if let ref { json += Array(#""ref":"#.utf8) + JSONValue.string(ref).bytes + [UInt8(ascii: ",")] }
+        if let ref { json += Array(#""ref":"#.utf8) + OrderedJSON.string(ref).bytes + [UInt8(ascii: ",")] }
         json += #""status":"\#(parent.status ?? "open")","result":"#.utf8
         json += result ?? Array("null".utf8)
         json.append(UInt8(ascii: "}"))

@@ -8,7 +8,7 @@ struct NoopHandler: TaskHandler {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         try await RunRecord.write(attempt)
-        return JSONValue.null.bytes
+        return OrderedJSON.null.bytes
     }
 
     func runsInline(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.inlinePayloadBytes }

@@ -20,6 +20,6 @@ struct SleepHandler: TaskHandler {
         }
         try await RunRecord.write(attempt, to: try fields.string(RunRecord.fieldName))
         try await Task.sleep(for: .seconds(seconds))
-        return JSONValue.object([.init("slept", .number(seconds))]).bytes
+        return OrderedJSON.object([.init("slept", .number(seconds))]).bytes
     }
 }

@@ -34,7 +34,7 @@ struct ProcessHandler: TaskHandler {
             isInLine = !character.isNewline
         }
         if isInLine { lines += 1 }
-        return JSONValue.object([
+        return OrderedJSON.object([
             .init("lines", .integer(lines)), .init("words", .integer(words)),
             .init("characters", .integer(characters)), .init("bytes", .integer(Int64(text.utf8.count))),
         ]).bytes

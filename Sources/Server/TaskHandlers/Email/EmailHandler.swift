@@ -46,14 +46,14 @@ struct EmailHandler: TaskHandler {
         }
         try await mask.maskingErrors { try await server.send(message, payload) }
         let recipients = payload.to.count + payload.cc.count + payload.bcc.count
-        return JSONValue.object([
+        return OrderedJSON.object([
             .init("message_id", .string(id)), .init("server", .string(server.description)),
             .init("recipients", .integer(Int64(recipients))), .init("bytes", .integer(Int64(message.count))),
         ]).bytes
     }
 
     /// Fetches the attached cluster files. Throws as soon as their total size exceeds the message size limit.
-    private func fetchAttachments(of payload: JSONValue, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
+    private func fetchAttachments(of payload: OrderedJSON, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
         var files: [TaskID: StoredFile] = [:]
         var bytes = 0
         for id in EmailPayload.storedFiles(of: payload) {
@@ -80,7 +80,7 @@ struct EmailHandler: TaskHandler {
         return message
     }
 
-    private func writeToOutbox(_ json: JSONValue, _ files: [TaskID: StoredFile], _ attempt: TaskAttempt) async throws
+    private func writeToOutbox(_ json: OrderedJSON, _ files: [TaskID: StoredFile], _ attempt: TaskAttempt) async throws
         -> [UInt8]
     {
         try await OffloadPool.shared.run { flag in
@@ -99,7 +99,7 @@ struct EmailHandler: TaskHandler {
             try flag.throwIfCancelled()
             let path = "outbox/\(attempt.id).eml"
             try WorkDirectory(attempt.workDirectory).write(message, to: path, for: attempt)
-            return JSONValue.object([
+            return OrderedJSON.object([
                 .init("message_id", .string(writer.messageID)),
                 .init("path", .string(path)),
                 .init("bytes", .integer(Int64(message.count))),

@@ -28,10 +28,10 @@ struct EmailPayload: Sendable {
     var headers: [Header]
 
     /// Resolves a secret reference in a header value. Receives the reference and its location in the payload.
-    typealias SecretResolver = (JSONValue, String) throws(HandlerError) -> String
+    typealias SecretResolver = (OrderedJSON, String) throws(HandlerError) -> String
 
     /// - Parameter files: The cluster files that `storedFiles` lists for this payload.
-    init(_ payload: JSONValue, files: [TaskID: StoredFile], resolveSecret: SecretResolver) throws(HandlerError) {
+    init(_ payload: OrderedJSON, files: [TaskID: StoredFile], resolveSecret: SecretResolver) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: [
@@ -84,8 +84,8 @@ struct EmailPayload: Sendable {
 
     /// Returns the IDs of the cluster files that a payload attaches. Ignores invalid fields, which `init` reports
     /// later.
-    static func storedFiles(of payload: JSONValue) -> [TaskID] {
-        func member(_ name: String, of value: JSONValue) -> JSONValue? {
+    static func storedFiles(of payload: OrderedJSON) -> [TaskID] {
+        func member(_ name: String, of value: OrderedJSON) -> OrderedJSON? {
             guard case .object(let members) = value else { return nil }
             return members.first { $0.name == name }?.value
         }
@@ -97,7 +97,7 @@ struct EmailPayload: Sendable {
     }
 
     private static func parseAttachment(
-        _ value: JSONValue, _ files: [TaskID: StoredFile], at location: String
+        _ value: OrderedJSON, _ files: [TaskID: StoredFile], at location: String
     ) throws(HandlerError) -> Attachment {
         let fields = try Fields(value, at: location, known: ["filename", "content_type", "content_base64", "file_id"])
         let file = try fields.fileID().flatMap { files[$0] }

@@ -19,10 +19,10 @@ enum AwaitedHeader {
     }
 
     private static func encodeEntry(_ awaited: Awaited) -> String {
-        var members: [JSONValue.Member] = [.init("id", .string("\(awaited.id)"))]
+        var members: [OrderedJSON.Member] = [.init("id", .string("\(awaited.id)"))]
         if let signal = awaited.signal { members.append(.init("signal", .string(signal))) }
         members.append(.init("status", awaited.outcome.map { .string($0.end.name) } ?? .null))
-        return String(decoding: JSONValue.object(members).bytes, as: UTF8.self).utf16.map { unit in
+        return String(decoding: OrderedJSON.object(members).bytes, as: UTF8.self).utf16.map { unit in
             unit < 0x7F ? "\(Unicode.Scalar(UInt8(unit)))" : "\\u" + String(0x10000 + Int(unit), radix: 16).dropFirst()
         }.joined()
     }

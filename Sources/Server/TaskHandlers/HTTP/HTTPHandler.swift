@@ -103,7 +103,7 @@ struct HTTPHandler: TaskHandler {
     }
 
     private static func encodeResult(_ response: OutboundResponse, _ mask: SecretMask) -> [UInt8] {
-        var headers: [JSONValue.Member] = []
+        var headers: [OrderedJSON.Member] = []
         var size = 0
         for field in response.headers {
             let (name, value) = (field.name.canonicalName, mask.applied(to: field.value))
@@ -115,25 +115,25 @@ struct HTTPHandler: TaskHandler {
                 headers.append(.init(name, .string(value)))
             }
         }
-        var result = Array("{\"status\":\(response.status),\"headers\":".utf8) + JSONValue.object(headers).bytes
+        var result = Array("{\"status\":\(response.status),\"headers\":".utf8) + OrderedJSON.object(headers).bytes
         if response.isTruncated { result += ",\"truncated\":true".utf8 }
         let remainingBytes = HandlerLimits.httpResultBytes - result.count - 16
         if isJSON(response) {
             result += ",\"body\":".utf8 + response.body
         } else if let text = String(validating: response.body, as: UTF8.self),
-            case let encoded = JSONValue.string(text).bytes, encoded.count <= remainingBytes
+            case let encoded = OrderedJSON.string(text).bytes, encoded.count <= remainingBytes
         {
             result += ",\"body\":".utf8 + encoded
         } else {
             result += ",\"body_base64\":".utf8
-            result += JSONValue.string(Data(response.body).base64EncodedString()).bytes
+            result += OrderedJSON.string(Data(response.body).base64EncodedString()).bytes
         }
         return result + [UInt8(ascii: "}")]
     }
 
     /// Combines the values of a repeated header field. `set-cookie` values become an array, because they contain commas
     /// (RFC 9110, section 5.3).
-    private static func combinedHeaderValue(_ first: JSONValue, _ next: String, _ name: String) -> JSONValue {
+    private static func combinedHeaderValue(_ first: OrderedJSON, _ next: String, _ name: String) -> OrderedJSON {
         switch first {
         case .string(let text) where name != "set-cookie": .string(text + ", " + next)
         case .array(let values): .array(values + [.string(next)])

@@ -28,7 +28,7 @@ enum ResultPlaceholders {
         var filled = Array("{".utf8)
         for (name, value) in members.sorted(by: { $0.key < $1.key }) {
             if filled.count > 1 { filled.append(UInt8(ascii: ",")) }
-            filled += JSONValue.string(name).bytes + [UInt8(ascii: ":")]
+            filled += OrderedJSON.string(name).bytes + [UInt8(ascii: ":")]
             let limit = Limits.resultBytes - filled.count
             let part = try PayloadTemplate(Array(value)).rendered(upTo: limit) { path throws(HandlerError) in
                 let steps = path.split(separator: ".").dropFirst(path.hasPrefix("results") ? 2 : 1)
@@ -66,6 +66,6 @@ enum ResultPlaceholders {
         var text = String(decoding: value, as: UTF8.self)
         // Dropped: a value that is not a JSON string is used verbatim.
         if case .string(let content)? = try? JSONParser.parse(Array(value)) { text = content }
-        return JSONValue.string(text.urlEscaped).bytes[...]
+        return OrderedJSON.string(text.urlEscaped).bytes[...]
     }
 }

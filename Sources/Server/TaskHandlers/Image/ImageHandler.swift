@@ -25,7 +25,7 @@ struct ImageHandler: TaskHandler {
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let request = try await OffloadPool.shared.run { _ in try ImageRequest(try JSONParser.parse(attempt.payload)) }
         let image = try await render(request, attempt)
-        return JSONValue.object([
+        return OrderedJSON.object([
             .init("format", .string(request.format.rawValue)),
             .init("width", .integer(Int64(image.size.width))),
             .init("height", .integer(Int64(image.size.height))),
@@ -53,7 +53,7 @@ struct ImageHandler: TaskHandler {
     /// Stores the image at the requested destination, and returns the result field that refers to it.
     private func storeOutput(
         _ image: [UInt8], _ request: ImageRequest, _ attempt: TaskAttempt
-    ) async throws -> JSONValue.Member {
+    ) async throws -> OrderedJSON.Member {
         let name = "\(attempt.id).\(request.format.fileExtension)"
         switch request.destination {
         case .file:

@@ -41,7 +41,7 @@ struct ImageRequest: Sendable {
     /// How long the cluster keeps the output image, if the destination is `stored`.
     var fileTTLSeconds: Int
 
-    init(_ payload: JSONValue) throws(HandlerError) {
+    init(_ payload: OrderedJSON) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: ["operation", "input", "width", "height", "fit", "format", "quality", "output", "file_ttl"])
@@ -80,7 +80,7 @@ struct ImageRequest: Sendable {
             width: width, height: height, fit: fit ?? .contain, mayEnlarge: operation == .resize)
     }
 
-    private static func parseInput(_ value: JSONValue) throws(HandlerError) -> Input {
+    private static func parseInput(_ value: OrderedJSON) throws(HandlerError) -> Input {
         let fields = try Fields(value, at: "payload.input", known: ["base64", "file", "file_id"])
         switch (try fields.string("base64"), try fields.string("file"), try fields.fileID()) {
         case (let text?, nil, nil):

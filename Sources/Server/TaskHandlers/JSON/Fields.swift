@@ -6,14 +6,14 @@ import ApusTaskExecution
 struct Fields {
     /// The object's path for error messages, such as `payload` or `payload.filter[2]`.
     let location: String
-    private let members: [String: JSONValue]
+    private let members: [String: OrderedJSON]
 
-    init(_ value: JSONValue, at location: String, known: [String]) throws(HandlerError) {
+    init(_ value: OrderedJSON, at location: String, known: [String]) throws(HandlerError) {
         guard case .object(let members) = value else {
             throw .invalidPayload(
                 "\(location) is \(value.kind), expected an object with \(known.joined(separator: ", "))")
         }
-        var table: [String: JSONValue] = [:]
+        var table: [String: OrderedJSON] = [:]
         for member in members {
             guard known.contains(member.name) else {
                 let hint = nearestName(to: member.name, among: known).map { "did you mean \"\($0)\"?" }
@@ -28,7 +28,7 @@ struct Fields {
 
     func fieldError(_ name: String, _ what: String) -> HandlerError { .invalidPayload("\(location).\(name) \(what)") }
 
-    func value(_ name: String) -> JSONValue? { members[name] }
+    func value(_ name: String) -> OrderedJSON? { members[name] }
 
     func string(_ name: String) throws(HandlerError) -> String? {
         switch members[name] {
@@ -74,7 +74,7 @@ struct Fields {
     }
 
     /// Returns the elements of an array field, or an empty array if the field is absent.
-    func array(_ name: String, upTo limit: Int) throws(HandlerError) -> [JSONValue] {
+    func array(_ name: String, upTo limit: Int) throws(HandlerError) -> [OrderedJSON] {
         switch members[name] {
         case nil: return []
         case .array(let elements):

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// Builds a `JSONValue` tree with `JSONPullParser`. Also rejects duplicate field names, numbers that overflow a double,
+/// Builds a `OrderedJSON` tree with `JSONPullParser`. Also rejects duplicate field names, numbers that overflow a double,
 /// and nesting deeper than `Limits.handlerJSONDepth`.
 struct JSONParser {
     private var reader: JSONPullParser
@@ -14,7 +14,7 @@ struct JSONParser {
     ///
     /// - Parameter name: A top-level field whose value is only passed through, and is therefore validated less
     ///   strictly.
-    static func parse(_ bytes: [UInt8], verbatimMember name: String? = nil) throws(HandlerError) -> JSONValue {
+    static func parse(_ bytes: [UInt8], verbatimMember name: String? = nil) throws(HandlerError) -> OrderedJSON {
         try withParser(bytes) { parser throws(JSONError) in
             parser.verbatimMember = name
             return try parser.parseDocument()
@@ -22,9 +22,9 @@ struct JSONParser {
     }
 
     /// Parses one or more consecutive documents, as in JSON Lines.
-    static func parseDocuments(_ bytes: [UInt8]) throws(HandlerError) -> [JSONValue] {
+    static func parseDocuments(_ bytes: [UInt8]) throws(HandlerError) -> [OrderedJSON] {
         try withParser(bytes, reportsLine: true) { parser throws(JSONError) in
-            var values: [JSONValue] = []
+            var values: [OrderedJSON] = []
             repeat {
                 values.append(try parser.parseValue(depth: 0))
                 parser.reader.skipWhitespace()
@@ -45,7 +45,7 @@ struct JSONParser {
         let start = parser.reader.position
         // Dropped: invalid JSON is returned as a string.
         guard (try? parser.parseDocument()) != nil, let last = bytes.lastIndex(where: { $0 > 0x20 }) else {
-            return JSONValue.string(String(decoding: bytes, as: UTF8.self)).bytes
+            return OrderedJSON.string(String(decoding: bytes, as: UTF8.self)).bytes
         }
         return Array(bytes[start...last])
     }
@@ -84,13 +84,13 @@ struct JSONParser {
         }
     }
 
-    private mutating func parseDocument() throws(JSONError) -> JSONValue {
+    private mutating func parseDocument() throws(JSONError) -> OrderedJSON {
         let value = try parseValue(depth: 0)
         try reader.finish()
         return value
     }
 
-    private mutating func parseValue(depth: Int) throws(JSONError) -> JSONValue {
+    private mutating func parseValue(depth: Int) throws(JSONError) -> OrderedJSON {
         guard depth < Limits.handlerJSONDepth else {
             throw reader.syntaxError("nested deeper than \(Limits.handlerJSONDepth) levels")
         }
@@ -104,7 +104,7 @@ struct JSONParser {
             return .null
         case .number:
             let text = try readRawValue()
-            if let value = JSONValue.number(written: text, .integer) { return value }
+            if let value = OrderedJSON.number(written: text, .integer) { return value }
             guard isVerbatim else { throw reader.syntaxError("the number \(text) is out of range") }
             return .numeral(text)
         }
@@ -115,16 +115,16 @@ struct JSONParser {
         return String(decoding: reader.bytes[range], as: UTF8.self)
     }
 
-    private mutating func parseElements(depth: Int) throws(JSONError) -> [JSONValue] {
-        var elements: [JSONValue] = []
+    private mutating func parseElements(depth: Int) throws(JSONError) -> [OrderedJSON] {
+        var elements: [OrderedJSON] = []
         var isFirst = true
         try reader.beginArray()
         while try reader.nextElement(isFirst: &isFirst) { elements.append(try parseValue(depth: depth + 1)) }
         return elements
     }
 
-    private mutating func parseMembers(depth: Int) throws(JSONError) -> [JSONValue.Member] {
-        var members: [JSONValue.Member] = []
+    private mutating func parseMembers(depth: Int) throws(JSONError) -> [OrderedJSON.Member] {
+        var members: [OrderedJSON.Member] = []
         var names: Set<ExactText> = []
         try forEachMember { parser, name throws(JSONError) in
             guard names.insert(ExactText(name)).inserted || parser.isVerbatim else {
@@ -134,7 +134,7 @@ struct JSONParser {
                 throw error
             }
             if depth == 0, name == parser.verbatimMember { parser.isVerbatim = true }
-            members.append(JSONValue.Member(name, try parser.parseValue(depth: depth + 1)))
+            members.append(OrderedJSON.Member(name, try parser.parseValue(depth: depth + 1)))
             if depth == 0, name == parser.verbatimMember { parser.isVerbatim = false }
         }
         return members

@@ -82,9 +82,9 @@ enum Numeral {
     }
 }
 
-extension JSONValue {
+extension OrderedJSON {
     /// Returns a JSON number that is encoded again exactly as `text`, or nil if the number overflows a double.
-    static func number(written text: String, _ form: Numeral.Form) -> JSONValue? {
+    static func number(written text: String, _ form: Numeral.Form) -> OrderedJSON? {
         if form == .integer, let value = Int64(text), text != "-0" { return .integer(value) }
         guard let value = Double(text), value.isFinite else { return nil }
         return value.description == text ? .number(value) : .numeral(text)

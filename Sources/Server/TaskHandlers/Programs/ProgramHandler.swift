@@ -111,8 +111,8 @@ struct ProgramHandler: TaskHandler {
         environment["TASK_ID"] = "\(attempt.id)"
         environment["TASK_ATTEMPT"] = "\(attempt.number)"
         environment["TASK_TOKEN"] = "\(attempt.token)"
-        let metadata = attempt.spec.metadata.map { JSONValue.Member($0.key, .string($0.value)) }
-        environment["TASK_METADATA"] = String(decoding: JSONValue.object(metadata).bytes, as: UTF8.self)
+        let metadata = attempt.spec.metadata.map { OrderedJSON.Member($0.key, .string($0.value)) }
+        environment["TASK_METADATA"] = String(decoding: OrderedJSON.object(metadata).bytes, as: UTF8.self)
         if !attempt.checkpoint.isEmpty {
             environment["TASK_CHECKPOINT"] = String(decoding: attempt.checkpoint, as: UTF8.self)
         }

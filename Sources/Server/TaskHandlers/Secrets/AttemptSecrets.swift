@@ -22,7 +22,7 @@ struct AttemptSecrets {
     ///
     /// - Parameter location: The path of the reference in the payload, for error messages.
     mutating func resolve(
-        _ reference: JSONValue, at location: String, for destination: SecretRules.Destination
+        _ reference: OrderedJSON, at location: String, for destination: SecretRules.Destination
     ) throws(HandlerError) -> String {
         let fields = try Fields(reference, at: location, known: ["secret", "prefix"])
         let name = try fields.required("secret", try fields.string("secret"))

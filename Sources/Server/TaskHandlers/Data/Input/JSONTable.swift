@@ -9,7 +9,7 @@ enum JSONTable {
 
     /// Returns the rows of a JSON input: one array, one object per line, or the arrays at `recordPath` in each
     /// document.
-    static func rows(in documents: [JSONValue], recordPath: String?) throws(HandlerError) -> [JSONValue] {
+    static func rows(in documents: [OrderedJSON], recordPath: String?) throws(HandlerError) -> [OrderedJSON] {
         let hint = documents.first.flatMap(pathOfRecords).map { "set \"record_path\": \"\($0)\" in payload.input" }
         guard let recordPath else {
             if documents.count == 1, case .array(let rows) = documents[0] { return rows }
@@ -18,7 +18,7 @@ enum JSONTable {
             }
             return documents
         }
-        var rows: [JSONValue] = []
+        var rows: [OrderedJSON] = []
         for document in documents {
             let found = value(at: recordPath[...], in: document)
             guard case .array(let elements)? = found else {
@@ -35,7 +35,7 @@ enum JSONTable {
     }
 
     /// Returns the value at a dot-separated path of member names. A name may itself contain dots.
-    private static func value(at path: Substring, in document: JSONValue) -> JSONValue? {
+    private static func value(at path: Substring, in document: OrderedJSON) -> OrderedJSON? {
         guard case .object(let members) = document else { return nil }
         for member in members {
             if member.name == path { return member.value }
@@ -49,7 +49,7 @@ enum JSONTable {
     }
 
     /// Returns the path of the first array of objects inside an object, or nil if there is none.
-    private static func pathOfRecords(in document: JSONValue) -> String? {
+    private static func pathOfRecords(in document: OrderedJSON) -> String? {
         guard case .object(let members) = document else { return nil }
         for member in members {
             if case .array(let elements) = member.value, case .object? = elements.first { return member.name }
@@ -63,7 +63,7 @@ enum JSONTable {
     /// - Parameter wanted: The names of the columns that the query uses, or nil for all. Other columns are not
     ///   converted.
     static func table(
-        of rows: ArraySlice<JSONValue>, _ typing: ColumnTyping, wanted: Set<String>?, _ flag: CancellationFlag
+        of rows: ArraySlice<OrderedJSON>, _ typing: ColumnTyping, wanted: Set<String>?, _ flag: CancellationFlag
     ) throws -> Table {
         var (names, cells) = try transposed(rows, flag)
         var totalRows = TotalRows()
@@ -148,7 +148,7 @@ enum JSONTable {
 
     /// Converts rows to columns, ordered by their first occurrence. A field that a row lacks is null.
     private static func transposed(
-        _ rows: ArraySlice<JSONValue>, _ flag: CancellationFlag
+        _ rows: ArraySlice<OrderedJSON>, _ flag: CancellationFlag
     ) throws -> (names: [String], cells: [[Cell]]) {
         var indices: [String: Int] = [:]
         var names: [String] = []

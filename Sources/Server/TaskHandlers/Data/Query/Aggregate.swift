@@ -28,7 +28,7 @@ struct Aggregate: Sendable {
     let name: String
     let ddof: Int
 
-    init(_ value: JSONValue, at location: String) throws(HandlerError) {
+    init(_ value: OrderedJSON, at location: String) throws(HandlerError) {
         let fields = try Fields(value, at: location, known: ["op", "column", "as", "ddof"])
         self.location = location
         operation = try fields.required("op", try fields.choice("op", Operation.self))

@@ -27,7 +27,7 @@ struct DataPipeline {
     }
 
     private func openSource() throws -> any RowSource {
-        let rows: [JSONValue]
+        let rows: [OrderedJSON]
         switch query.source {
         case .csv(let format, let content):
             return try CSVTable(
@@ -206,13 +206,13 @@ struct DataPipeline {
         let minimumBytes = rows.count * columns.reduce(2) { $0 + $1.0.name.utf8.count + 5 }
         var bytes: [UInt8] = []
         if minimumBytes <= Limits.resultBytes {
-            var members: [JSONValue.Member] = [
+            var members: [OrderedJSON.Member] = [
                 .init("columns", .array(columns.map { .string($0.0.name) })),
                 .init("rows", .array(rows.map { row in .object(columns.map { .init($0.0.name, $0.1[row].json) }) })),
                 .init("input_rows", .integer(Int64(inputRows))),
             ]
             if !warnings.isEmpty { members.append(.init("warnings", .array(warnings.map { .string($0) }))) }
-            bytes = JSONValue.object(members).bytes
+            bytes = OrderedJSON.object(members).bytes
         }
         guard minimumBytes <= Limits.resultBytes, bytes.count <= Limits.resultBytes else {
             throw HandlerError(

@@ -7,7 +7,7 @@ struct DataQuery: Sendable {
         case csv(CSVTable.Format, Content)
         case json(Content, TextInput.Encoding?, recordPath: String?)
         /// JSON rows given inline in the payload.
-        case rows([JSONValue])
+        case rows([OrderedJSON])
     }
 
     enum Content: Sendable {
@@ -49,7 +49,7 @@ struct DataQuery: Sendable {
         return Set(filters.map(\.column) + rest)
     }
 
-    init(_ payload: JSONValue) throws(HandlerError) {
+    init(_ payload: OrderedJSON) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: ["input", "filter", "group_by", "aggregate", "sort", "limit", "select"])

@@ -30,7 +30,7 @@ struct Filter: Sendable {
     /// The collation by which cells are compared. Nil compares them as they are.
     private var collation: Collation?
 
-    init(_ value: JSONValue, at location: String) throws(HandlerError) {
+    init(_ value: OrderedJSON, at location: String) throws(HandlerError) {
         // `null` is a valid operand here, although `Fields` treats it as absent.
         let fields = try Fields(value, at: location, known: ["column", "op", "value"])
         self.location = location

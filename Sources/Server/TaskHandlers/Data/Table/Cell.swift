@@ -13,7 +13,7 @@ enum Cell: Sendable {
     case text(String)
 
     /// Returns nil for arrays and objects.
-    init?(_ value: JSONValue) {
+    init?(_ value: OrderedJSON) {
         switch value {
         case .null: self = .null
         case .boolean(let value): self = .boolean(value)
@@ -28,12 +28,12 @@ enum Cell: Sendable {
     /// Parses a number in JSON syntax. Returns nil if the bytes are not one.
     init?(number bytes: ArraySlice<UInt8>) {
         guard let form = Numeral.form(of: bytes),
-            let value = JSONValue.number(written: String(decoding: bytes, as: UTF8.self), form)
+            let value = OrderedJSON.number(written: String(decoding: bytes, as: UTF8.self), form)
         else { return nil }
         self.init(value)
     }
 
-    var json: JSONValue {
+    var json: OrderedJSON {
         switch self {
         case .null: .null
         case .boolean(let value): .boolean(value)

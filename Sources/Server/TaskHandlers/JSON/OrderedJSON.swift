@@ -1,7 +1,10 @@
 import ApusPrimitives
 
 /// A JSON value that preserves what `Codable` loses: the order of fields and the spelling of numbers.
-enum JSONValue: Hashable, Sendable, JSONWritable {
+///
+/// Handlers need both to pass a user's data through unchanged. In contrast, the API's `JSONValue` is a dictionary that
+/// ignores member order when it compares values, and sorts the members when it writes them.
+enum OrderedJSON: Hashable, Sendable, JSONWritable {
     case null
     case boolean(Bool)
     /// A 64-bit integer that was written without a fraction or an exponent.
@@ -11,14 +14,14 @@ enum JSONValue: Hashable, Sendable, JSONWritable {
     /// Any other number, kept as written, such as `1.10` or a number with more digits than a double can hold.
     case numeral(String)
     case string(String)
-    case array([JSONValue])
+    case array([OrderedJSON])
     case object([Member])
 
     struct Member: Hashable, Sendable {
         var name: String
-        var value: JSONValue
+        var value: OrderedJSON
 
-        init(_ name: String, _ value: JSONValue) {
+        init(_ name: String, _ value: OrderedJSON) {
             self.name = name
             self.value = value
         }
