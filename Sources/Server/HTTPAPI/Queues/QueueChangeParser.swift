@@ -3,39 +3,13 @@ import ApusPrimitives
 import ApusViews
 
 /// Parses the body of `PATCH /api/queues/{queue}`. The body must have at least one setting, and null resets a setting.
-struct QueueChangeParser {
+enum QueueChangeParser {
     static let fieldNames = [
         "paused", "max_length", "max_bytes", "max_retries", "retry", "timeout", "weight", "rate_limit", "concurrency",
     ]
 
-    private var reader: FieldReader
-    private var fields: [QueueField] = []
-
     static func parse(_ body: [UInt8]) throws(Problem) -> [QueueField] {
-        var parser = QueueChangeParser(reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors))
-        do {
-            try parser.readBody()
-            try parser.reader.parser.finish()
-        } catch {
-            throw Problem.malformed(error)
-        }
-        guard parser.reader.errors.isEmpty else { throw Problem.invalid(parser.reader.errors, in: "settings") }
-        return parser.fields
-    }
-
-    private mutating func readBody() throws(JSONError) {
-        let list = Self.fieldNames.joined(separator: ", ")
-        guard try reader.expectRootObject(describedAs: "an object with any of \(list)") else { return }
-        try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.fieldNames)
-        while let (key, fieldPointer) = try reader.nextMember(&members) {
-            let isReset = try reader.parser.peek() == .null
-            if isReset { try reader.parser.skipValue() }
-            if let field = isReset ? Self.resetField(named: key) : try readField(named: key, fieldPointer) {
-                fields.append(field)
-            }
-        }
-        if members.seen.isEmpty, reader.errors.isEmpty { reader.reportError("", "must set at least one of \(list)") }
+        try FieldReader.parseSettingsChange(body, names: fieldNames, readField: readField)
     }
 
     private static func resetField(named key: String) -> QueueField? {
@@ -53,7 +27,13 @@ struct QueueChangeParser {
         }
     }
 
-    private mutating func readField(named key: String, _ fieldPointer: String) throws(JSONError) -> QueueField? {
+    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String) throws(JSONError) -> QueueField? {
+        guard try reader.parser.peek() == .null else { return try readValue(from: &reader, named: key, fieldPointer) }
+        try reader.parser.skipValue()
+        return resetField(named: key)
+    }
+
+    private static func readValue(from reader: inout FieldReader, named key: String, _ fieldPointer: String) throws(JSONError) -> QueueField? {
         switch key {
         case "paused": try reader.readBool(fieldPointer).map { .isPaused($0) }
         case "max_length": try reader.readInteger(fieldPointer, in: 0...Int(UInt32.max)).map { .maxLength(UInt32($0)) }
@@ -61,9 +41,9 @@ struct QueueChangeParser {
             try reader.readInteger(fieldPointer, in: 0...Int(Limits.queueBytes)).map { .maxBytes(UInt64($0)) }
         case "max_retries": try reader.readInteger(fieldPointer, in: 0...Limits.retries).map { .maxRetries(UInt16($0)) }
         case "retry":
-            try reader.parser.peek() == .object
+            try reader.expectValue(of: .object, fieldPointer)
                 ? .retry(try reader.readRetryPolicy(fieldPointer, RetryPolicy(maxRetries: 0)))
-                : try rejectNonObject(fieldPointer)
+                : nil
         case "timeout":
             try reader.readDuration(fieldPointer, upTo: Limits.timeoutSeconds, allowsZero: false).map {
                 .timeout(UInt32($0))
@@ -77,11 +57,6 @@ struct QueueChangeParser {
             try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { .concurrency(UInt32($0)) }
         default: nil
         }
-    }
-
-    private mutating func rejectNonObject(_ fieldPointer: String) throws(JSONError) -> QueueField? {
-        _ = try reader.expectValue(of: .object, fieldPointer)
-        return nil
     }
 }
 

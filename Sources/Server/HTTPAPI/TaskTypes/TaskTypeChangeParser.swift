@@ -4,44 +4,24 @@ import ApusViews
 
 /// Parses the body of `PATCH /api/task-types/{type}`. The body must have at least one setting, and null resets a
 /// setting.
-struct TaskTypeChangeParser {
+enum TaskTypeChangeParser {
     private static let fieldNames = ["endpoint", "concurrency_per_node", "breaker"]
     private static let breakerNames = ["failures", "rest"]
 
-    private var reader: FieldReader
-    private var fields: [TypeField] = []
-
     static func parse(_ body: [UInt8]) throws(Problem) -> [TypeField] {
-        var parser = TaskTypeChangeParser(reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors))
-        do {
-            try parser.readBody()
-            try parser.reader.parser.finish()
-        } catch {
-            throw Problem.malformed(error)
-        }
-        guard parser.reader.errors.isEmpty else { throw Problem.invalid(parser.reader.errors, in: "settings") }
-        return parser.fields
+        try FieldReader.parseSettingsChange(body, names: fieldNames, readField: readField)
     }
 
-    private mutating func readBody() throws(JSONError) {
-        let list = Self.fieldNames.joined(separator: ", ")
-        guard try reader.expectRootObject(describedAs: "an object with any of \(list)") else { return }
-        try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.fieldNames)
-        while let (key, fieldPointer) = try reader.nextMember(&members) {
-            // An invalid value also reads as nil, but the reported error then fails the request.
-            switch key {
-            case "endpoint": fields.append(.endpoint(try reader.readURL(fieldPointer)))
-            case "concurrency_per_node":
-                fields.append(
-                    .concurrency(try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { UInt32($0) }))
-            default: fields.append(.breaker(try readBreaker(fieldPointer)))
-            }
+    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String) throws(JSONError) -> TypeField? {
+        // An invalid value also reads as nil, but the reported error then fails the request.
+        switch key {
+        case "endpoint": .endpoint(try reader.readURL(fieldPointer))
+        case "concurrency_per_node": .concurrency(try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { UInt32($0) })
+        default: .breaker(try readBreaker(from: &reader, fieldPointer))
         }
-        if members.seen.isEmpty, reader.errors.isEmpty { reader.reportError("", "must set at least one of \(list)") }
     }
 
-    private mutating func readBreaker(_ pointer: String) throws(JSONError) -> TypeSettings.Breaker? {
+    private static func readBreaker(from reader: inout FieldReader, _ pointer: String) throws(JSONError) -> TypeSettings.Breaker? {
         guard try reader.expectValue(of: .object, pointer, "an object with \"failures\" and \"rest\"") else {
             return nil
         }
