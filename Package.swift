@@ -252,7 +252,8 @@ let package = Package(
                 logging, "ApusMutator",
             ]),
         tests("JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
-        tests("RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator", "ApusValueCollector"]),
+        tests(
+            "RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator", "ApusValueCollector"]),
         tests(
             "TaskHandlersTests",
             [

@@ -1,5 +1,5 @@
-import ApusValueCollector
 import ApusPrimitives
+import ApusValueCollector
 import Dispatch
 import Synchronization
 import Testing

@@ -1,5 +1,5 @@
-import ApusValueCollector
 import ApusEventLoop
+import ApusValueCollector
 import Testing
 
 struct TurnEndTests {

@@ -88,8 +88,12 @@ import Testing
         }
         #expect(
             try HistoryQuery(packed: packedQuery(steps: Limits.historyQuerySteps)).steps == Limits.historyQuerySteps)
-        #expect(throws: WireError.tooLarge("steps")) { try HistoryQuery(packed: packedQuery(steps: Limits.historyQuerySteps + 1)) }
-        #expect(throws: WireError.tooLarge("size")) { try ArchiveQuery(packed: ArchiveQuery(limit: Limits.pageTasks + 1).packed) }
+        #expect(throws: WireError.tooLarge("steps")) {
+            try HistoryQuery(packed: packedQuery(steps: Limits.historyQuerySteps + 1))
+        }
+        #expect(throws: WireError.tooLarge("size")) {
+            try ArchiveQuery(packed: ArchiveQuery(limit: Limits.pageTasks + 1).packed)
+        }
         #expect(throws: WireError.trailingBytes(1)) { try ArchiveQuery(packed: ArchiveQuery().packed + [1]) }
     }
 

@@ -37,14 +37,16 @@ import Testing
     }
 
     @Test func metricsMatchRecordedBytes() throws {
-        try expectEncoding(of: Self.row, 
+        try expectEncoding(
+            of: Self.row,
             """
             e0f4f4c2b13402012200046d61696c076772c3b6c39f65ac0202030405060708090adc0b016101019b010101012500f0a204
             046d61696c076772c3b6c39f650774696d656f75740280a0f1c2b134e8a7f1c2b134
             """)
         var aggregate = HistoryAggregate()
         aggregate.add([Self.row], for: Self.query)
-        try expectEncoding(of: aggregate, 
+        try expectEncoding(
+            of: aggregate,
             """
             011c0080a0f1c2b13402ac0202030405060708090adc0b016101019b010101012500046d61696c0180a0f1c2b1348080b801
             ac0202030405060708090adc0b016101019b010101012500f0a204046d61696c076772c3b6c39f650774696d656f75740280
@@ -57,13 +59,15 @@ import Testing
         let annotations = HistoryAnnotations([
             HistoryAnnotation(.deploy, key: "shop 1", text: "t", at: Self.start, taskTypes: ["a", "b"])
         ])
-        try expectEncoding(of: HistoryAggregateRequest(Self.query, files: [file]), 
+        try expectEncoding(
+            of: HistoryAggregateRequest(Self.query, files: [file]),
             """
             80a0f1c2b13480fdccc4b134840701046d61696c0001097461736b5f7479706501133530303030302e612e66662e6d696e75
             746573ac02
             """)
         let inventory = HistoryInventory(process: 3, files: [file], annotations: annotations, knownSince: Self.start)
-        try expectEncoding(of: inventory, 
+        try expectEncoding(
+            of: inventory,
             """
             0301133530303030302e612e66662e6d696e75746573ac02011b00000673686f702031017480a0f1c2b134020161016280a0
             f1c2b1340180a0f1c2b134
@@ -79,7 +83,8 @@ import Testing
         entry.metadata = [.init(key: "k", value: "v")]
         var page = ArchivePage()
         (page.tasks, page.next, page.knownSince) = ([entry], Self.key, Self.start)
-        try expectEncoding(of: page, 
+        try expectEncoding(
+            of: page,
             """
             014900d0aff1c2b1340102030405060708090a0b0c0d0e0f1005c8010180a0f1c2b134010102030405060708090a0b0c0d0e
             0f10046d61696c017101770169016f01730165016301016b017601d0aff1c2b1340102030405060708090a0b0c0d0e0f1001
@@ -88,6 +93,8 @@ import Testing
         var search = ArchiveQuery(text: "a", limit: 200)
         (search.statuses, search.queue, search.labels, search.before) = (0x130, "q", entry.metadata, Self.key)
         try expectEncoding(of: search, "c701b0020101610001017101016b017601d0aff1c2b1340102030405060708090a0b0c0d0e0f10")
-        try expectEncoding(of: HiddenRuns([.init(Self.id), .init(Self.id, upTo: 2)]), "020102030405060708090a0b0c0d0e0f10ffffffff0f0102030405060708090a0b0c0d0e0f1002")
+        try expectEncoding(
+            of: HiddenRuns([.init(Self.id), .init(Self.id, upTo: 2)]),
+            "020102030405060708090a0b0c0d0e0f10ffffffff0f0102030405060708090a0b0c0d0e0f1002")
     }
 }

@@ -1,6 +1,6 @@
-import ApusValueCollector
 import ApusEventLoop
 import ApusPrimitives
+import ApusValueCollector
 import Glibc
 import Synchronization
 import Testing

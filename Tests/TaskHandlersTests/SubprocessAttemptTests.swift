@@ -70,7 +70,8 @@ import Testing
     }
 
     /// Runs an attempt as `SubprocessHandler` does, but without starting a process.
-    private func run(_ attempt: TaskAttempt) async throws -> (result: OrderedJSON, requests: [SubprocessClusterRequest]) {
+    private func run(_ attempt: TaskAttempt) async throws -> (result: OrderedJSON, requests: [SubprocessClusterRequest])
+    {
         var subprocessAttempt = try await SubprocessAttempt(attempt)
         var requests: [SubprocessClusterRequest] = []
         while true {

@@ -65,7 +65,9 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         address = settings.address
         deliveries = DeliveryQueue(scheduler: scheduler)
         tuning = settings.tuning
-        identity = Hello(versions: settings.versions, clusterName: settings.clusterName, cluster: settings.cluster, node: settings.node, expected: nil)
+        identity = Hello(
+            versions: settings.versions, clusterName: settings.clusterName, cluster: settings.cluster,
+            node: settings.node, expected: nil)
         random = SeededGenerator(seed: settings.seed)
     }
 
@@ -89,7 +91,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         do throws(SystemError) {
             let listener = try network.listen(
                 at: address, onAccept: { [weak self] in self?.accept($0, from: $1) },
-                onFailure: { [weak self] error in self?.deliveries.enqueue { $0?.peerEvent(.acceptFailed("\(error)")) } })
+                onFailure: { [weak self] error in self?.deliveries.enqueue { $0?.peerEvent(.acceptFailed("\(error)")) }
+                })
             self.listener = listener
             deliveries.delegate = delegate
             phase = .running

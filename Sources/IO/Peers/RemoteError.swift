@@ -1,8 +1,17 @@
+public import ApusPrimitives
+
 /// An error response, which explains why a node cannot return the requested value.
 ///
 /// Apus 1.1 does not know this type, and treats it as a malformed response to any request: none of its decoders accepts
 /// a body that starts with so many 0xFF bytes.
 public struct RemoteError: Hashable, Sendable {
+    /// The causes that callers handle differently.
+    public enum Code: Sendable {
+        /// The receiver does not consider the sender a cluster member, because one of them has an old view.
+        case notMember
+        case other
+    }
+
     public var reason: String
     /// Whether the request was executed, and only its response could not be sent.
     public var wasExecuted: Bool
@@ -11,6 +20,18 @@ public struct RemoteError: Hashable, Sendable {
         self.reason = reason
         self.wasExecuted = wasExecuted
     }
+
+    /// Creates the rejection of a request that only cluster members may send.
+    public static func notMember(_ sender: NodeName, rejectedBy receiver: NodeName) -> RemoteError {
+        RemoteError("\(sender) is not a cluster member (\(receiver) \(notMemberPhrase))", wasExecuted: false)
+    }
+
+    /// The cause of the error. It is derived from `reason`, because the wire format has no field for it.
+    public var code: Code { reason.contains(Self.notMemberPhrase) ? .notMember : .other }
+
+    /// Never reword this phrase. Nodes of every release match it to distinguish a membership race from a replica that
+    /// cannot read their entries.
+    private static let notMemberPhrase = "answers this to members of its cluster only"
 
     /// A tag that no message uses.
     private static let tag: UInt16 = 0

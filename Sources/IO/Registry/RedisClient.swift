@@ -204,7 +204,9 @@ final class RedisClient: @unchecked Sendable {
             // If a host has several addresses, each cycle tries the next one.
             case .success(let hosts):
                 dial(
-                    Address(host: hosts[topology.completedCycles(afterFailures: failures) % hosts.count], port: server.port), serverName: name
+                    Address(
+                        host: hosts[topology.completedCycles(afterFailures: failures) % hosts.count], port: server.port),
+                    serverName: name
                 )
             case .failure(let error): backOff(after: .unavailable(error.description))
             }

@@ -158,7 +158,7 @@ extension HiddenRuns: Packable {
 
     public init(from reader: inout ByteReader) throws(WireError) {
         entries = try reader.readArray(upTo: .max, "hidden runs") { reader throws(WireError) in
- Entry(try reader.readTaskID(), upTo: UInt32(clamping: try reader.readVarint()))
-}
+            Entry(try reader.readTaskID(), upTo: UInt32(clamping: try reader.readVarint()))
+        }
     }
 }

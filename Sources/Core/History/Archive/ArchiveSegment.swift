@@ -40,8 +40,9 @@ struct ArchiveSegment {
 
     /// Calls `body` for each entry in the intact blocks of `file`, newest block first. The reader is positioned just
     /// after the entry's key.
-    static func forEachEntry(of file: [UInt8], _ body: (ArchiveEntry.Key, inout ByteReader, _ start: Int) throws -> Void)
-    {
+    static func forEachEntry(
+        of file: [UInt8], _ body: (ArchiveEntry.Key, inout ByteReader, _ start: Int) throws -> Void
+    ) {
         for block in Blocks.validBodyRanges(in: file).reversed() {
             var entries = ByteReader(file[block])
             while entries.remaining > 0 {

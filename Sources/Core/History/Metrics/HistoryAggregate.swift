@@ -91,30 +91,30 @@ public struct HistoryAggregate: Hashable, Sendable {
 extension HistoryAggregate: Packable {
     public func pack(into writer: inout ByteWriter) {
         writer.writeSections(steps.sorted { $0.key < $1.key }) { writer, step in
-                writer.writeTimestamp(step.key)
-                writer.writeVarint(step.value.sampled)
-                step.value.stats.pack(into: &writer)
+            writer.writeTimestamp(step.key)
+            writer.writeVarint(step.value.sampled)
+            step.value.stats.pack(into: &writer)
         }
         writer.writeSections(totals.sorted { $0.key < $1.key }) { writer, total in
-                writer.writePackedText(total.key)
-                writer.writeOptional(total.value.worstAt) { $0.writeTimestamp($1) }
-                writer.writeVarint(UInt64(clamping: total.value.worstRun.nanoseconds / 1000))
-                total.value.stats.pack(into: &writer)
+            writer.writePackedText(total.key)
+            writer.writeOptional(total.value.worstAt) { $0.writeTimestamp($1) }
+            writer.writeVarint(UInt64(clamping: total.value.worstRun.nanoseconds / 1000))
+            total.value.stats.pack(into: &writer)
         }
         errors.pack(into: &writer)
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
         let found = try reader.readSections(upTo: Limits.historyQuerySteps, "steps") { reader throws(WireError) in
-                (try reader.readTimestamp(), Step(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader)))
+            (try reader.readTimestamp(), Step(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader)))
         }
         let named = try reader.readSections(upTo: Limits.historyTotals + 1, "totals") { reader throws(WireError) in
-                let name = try reader.readPackedText()
-                var total = Total()
-                total.worstAt = try reader.readOptionalTimestamp()
-                total.worstRun = .microseconds(try reader.readSize(upTo: 1 << 50))
-                total.stats = try HistoryStats(from: &reader)
-                return (name, total)
+            let name = try reader.readPackedText()
+            var total = Total()
+            total.worstAt = try reader.readOptionalTimestamp()
+            total.worstRun = .microseconds(try reader.readSize(upTo: 1 << 50))
+            total.stats = try HistoryStats(from: &reader)
+            return (name, total)
         }
         steps = Dictionary(found) { first, _ in first }
         totals = Dictionary(named) { first, _ in first }

@@ -69,25 +69,28 @@ public struct HistoryAnnotations: Hashable, Sendable {
 extension HistoryAnnotations: Packable {
     public func pack(into writer: inout ByteWriter) {
         writer.writeSections(all) { writer, annotation in
-                writer.writeSize(Int(annotation.kind.rawValue))
-                writer.writePackedText(annotation.key)
-                writer.writePackedText(annotation.text)
-                writer.writeTimestamp(annotation.at)
-                writer.writeArray(annotation.taskTypes) { $0.writePackedText($1) }
-                writer.writeTimestamp(annotation.seenAt)
+            writer.writeSize(Int(annotation.kind.rawValue))
+            writer.writePackedText(annotation.key)
+            writer.writePackedText(annotation.text)
+            writer.writeTimestamp(annotation.at)
+            writer.writeArray(annotation.taskTypes) { $0.writePackedText($1) }
+            writer.writeTimestamp(annotation.seenAt)
         }
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
-        let annotations = try reader.readSections(upTo: .max, "annotations") { reader throws(WireError) -> HistoryAnnotation? in
-                // Skips kinds that a later release added.
-                guard let kind = HistoryAnnotation.Kind(rawValue: try reader.readUInt8()) else { return nil }
-                var annotation = HistoryAnnotation(
-                    kind, key: try reader.readPackedText(), text: try reader.readPackedText(),
-                    at: try reader.readTimestamp(),
-                    taskTypes: try reader.readArray(upTo: .max, "task types") { reader throws(WireError) in try reader.readPackedText() })
-                annotation.seenAt = try reader.readTimestamp()
-                return annotation
+        let annotations = try reader.readSections(upTo: .max, "annotations") {
+            reader throws(WireError) -> HistoryAnnotation? in
+            // Skips kinds that a later release added.
+            guard let kind = HistoryAnnotation.Kind(rawValue: try reader.readUInt8()) else { return nil }
+            var annotation = HistoryAnnotation(
+                kind, key: try reader.readPackedText(), text: try reader.readPackedText(),
+                at: try reader.readTimestamp(),
+                taskTypes: try reader.readArray(upTo: .max, "task types") { reader throws(WireError) in
+                    try reader.readPackedText()
+                })
+            annotation.seenAt = try reader.readTimestamp()
+            return annotation
         }
         self.init(annotations.compactMap(\.self))
     }

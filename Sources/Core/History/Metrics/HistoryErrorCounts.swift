@@ -59,25 +59,25 @@ public struct HistoryErrorCounts: Hashable, Sendable {
 extension HistoryErrorCounts: Packable {
     public func pack(into writer: inout ByteWriter) {
         writer.writeSections(mostFrequent) { writer, error in
-                writer.writeVarint(UInt64(error.group))
-                writer.writePackedText(error.subject.taskType)
-                writer.writePackedText(error.subject.queue)
-                writer.writePackedText(error.cause)
-                writer.writeVarint(error.count)
-                writer.writeTimestamp(error.first)
-                writer.writeTimestamp(error.last)
+            writer.writeVarint(UInt64(error.group))
+            writer.writePackedText(error.subject.taskType)
+            writer.writePackedText(error.subject.queue)
+            writer.writePackedText(error.cause)
+            writer.writeVarint(error.count)
+            writer.writeTimestamp(error.first)
+            writer.writeTimestamp(error.last)
         }
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
         let found = try reader.readSections(upTo: Limits.historyErrors, "error groups") { reader throws(WireError) in
-                var error = HistoryErrorCount(
-                    group: UInt32(truncatingIfNeeded: try reader.readVarint()),
-                    subject: HistoryRow.Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText()),
-                    cause: try reader.readPackedText(), count: try reader.readVarint(), at: try reader.readTimestamp()
-                )
-                error.last = try reader.readTimestamp()
-                return error
+            var error = HistoryErrorCount(
+                group: UInt32(truncatingIfNeeded: try reader.readVarint()),
+                subject: HistoryRow.Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText()),
+                cause: try reader.readPackedText(), count: try reader.readVarint(), at: try reader.readTimestamp()
+            )
+            error.last = try reader.readTimestamp()
+            return error
         }
         for error in found { add(error) }
     }

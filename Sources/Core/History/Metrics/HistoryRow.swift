@@ -64,9 +64,9 @@ extension HistoryRow: Packable {
         writer.writeTimestamp(at)
         writer.writeVarint(sampled)
         writer.writeSections(stats.sorted { $0.key < $1.key }) { writer, cell in
-                writer.writePackedText(cell.key.taskType)
-                writer.writePackedText(cell.key.queue)
-                cell.value.pack(into: &writer)
+            writer.writePackedText(cell.key.taskType)
+            writer.writePackedText(cell.key.queue)
+            cell.value.pack(into: &writer)
         }
         errors.pack(into: &writer)
     }
@@ -77,9 +77,10 @@ extension HistoryRow: Packable {
     init(from reader: inout ByteReader, only isWanted: (Subject) -> Bool) throws(WireError) {
         self.init(at: try reader.readTimestamp())
         sampled = try reader.readVarint()
-        let cells = try reader.readSections(upTo: Limits.historySubjects + 1, "subjects") { reader throws(WireError) -> (Subject, HistoryStats)? in
-                let subject = Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText())
-                return isWanted(subject) ? (subject, try HistoryStats(from: &reader)) : nil
+        let cells = try reader.readSections(upTo: Limits.historySubjects + 1, "subjects") {
+            reader throws(WireError) -> (Subject, HistoryStats)? in
+            let subject = Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText())
+            return isWanted(subject) ? (subject, try HistoryStats(from: &reader)) : nil
         }
         for case (let subject, let cell)? in cells { stats[subject] = cell }
         errors = try HistoryErrorCounts(from: &reader)

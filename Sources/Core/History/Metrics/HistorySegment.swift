@@ -123,5 +123,7 @@ public struct HistorySegmentChunk: Hashable, Packable {
 
     public init(_ bytes: [UInt8]) { self.bytes = bytes }
     public func pack(into writer: inout ByteWriter) { writer.writeByteString(bytes) }
-    public init(from reader: inout ByteReader) throws(WireError) { bytes = try reader.readByteString(upTo: .max, "segment chunk") }
+    public init(from reader: inout ByteReader) throws(WireError) {
+        bytes = try reader.readByteString(upTo: .max, "segment chunk")
+    }
 }

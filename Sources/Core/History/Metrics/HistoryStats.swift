@@ -77,7 +77,9 @@ extension HistoryStats: Packable {
 }
 
 extension ByteWriter {
-    fileprivate mutating func writeMilliseconds(_ value: Duration) { writeVarint(UInt64(clamping: min(value.milliseconds, 1 << 40))) }
+    fileprivate mutating func writeMilliseconds(_ value: Duration) {
+        writeVarint(UInt64(clamping: min(value.milliseconds, 1 << 40)))
+    }
 
     /// Writes the index of the first non-empty bucket, followed by the counts from that bucket on.
     fileprivate mutating func writePackedSketch(_ value: DurationSketch) {

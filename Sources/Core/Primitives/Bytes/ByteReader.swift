@@ -66,7 +66,9 @@ public struct ByteReader: Sendable {
         return position..<position + count
     }
 
-    @inlinable mutating func readFixedWidth<Value: FixedWidthInteger & BitwiseCopyable>(_: Value.Type) throws(WireError) -> Value {
+    @inlinable mutating func readFixedWidth<Value: FixedWidthInteger & BitwiseCopyable>(_: Value.Type) throws(WireError)
+        -> Value
+    {
         let start = try skip(MemoryLayout<Value>.size).lowerBound - bytes.startIndex  // Holds: an index of `bytes`.
         return Value(bigEndian: bytes.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: start, as: Value.self) })
     }
@@ -79,7 +81,9 @@ public struct ByteReader: Sendable {
     @inlinable public mutating func readUInt16() throws(WireError) -> UInt16 { try readFixedWidth(UInt16.self) }
     @inlinable public mutating func readUInt32() throws(WireError) -> UInt32 { try readFixedWidth(UInt32.self) }
     @inlinable public mutating func readUInt64() throws(WireError) -> UInt64 { try readFixedWidth(UInt64.self) }
-    @inlinable public mutating func readInt64() throws(WireError) -> Int64 { Int64(bitPattern: try readFixedWidth(UInt64.self)) }
+    @inlinable public mutating func readInt64() throws(WireError) -> Int64 {
+        Int64(bitPattern: try readFixedWidth(UInt64.self))
+    }
 
     @inlinable public mutating func readBool() throws(WireError) -> Bool {
         switch try readUInt8() {

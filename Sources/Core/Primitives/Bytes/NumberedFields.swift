@@ -16,7 +16,9 @@ extension ByteWriter {
     /// Writes a numbered, length-prefixed field.
     ///
     /// - Parameter number: The field number, which must be at least 1 and greater than the previous field's number.
-    @inlinable public mutating func writeField(_ number: UInt64, isEssential: Bool = false, _ write: (inout ByteWriter) -> Void) {
+    @inlinable public mutating func writeField(
+        _ number: UInt64, isEssential: Bool = false, _ write: (inout ByteWriter) -> Void
+    ) {
         writeVarint(number << 1 | (isEssential ? 1 : 0))
         let offset = buffer.count
         writeUInt8(0)
@@ -25,7 +27,9 @@ extension ByteWriter {
     }
 
     /// Writes a numbered field, or omits the field if `value` is nil.
-    @inlinable public mutating func writeField<Value>(_ number: UInt64, _ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
+    @inlinable public mutating func writeField<Value>(
+        _ number: UInt64, _ value: Value?, _ write: (inout ByteWriter, Value) -> Void
+    ) {
         if let value { writeField(number) { write(&$0, value) } }
     }
 

@@ -50,6 +50,8 @@ extension ByteReader {
     public mutating func readStrings(
         upTo limit: Int, _ field: String, eachUpTo maxBytes: Int, _ elementField: String
     ) throws(WireError) -> [String] {
-        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readString(upTo: maxBytes, elementField) }
+        try readArray(upTo: limit, field) { reader throws(WireError) in
+            try reader.readString(upTo: maxBytes, elementField)
+        }
     }
 }

@@ -111,7 +111,8 @@ extension ByteReader {
             ledger: try readLedgerID(), term: try readTerm(), number: try readVarint(), isFirst: try readBool(),
             isLast: try readBool(),
             position: try readLogPosition(),
-            records: try readTaskRecords(upTo: Limits.readablePartCount, "records"), keys: try readKeyBindings(), committed: try readVarint(),
+            records: try readTaskRecords(upTo: Limits.readablePartCount, "records"), keys: try readKeyBindings(),
+            committed: try readVarint(),
             evictedUpTo: try readOptionalTaskID(),
             evictedCounts: try readTrailingTaskCounts())
     }

@@ -127,7 +127,8 @@ extension ByteReader {
                     try reader.readTypeStats()
                 }
             case 6:
-                status.warnings = try reader.readStrings(upTo: Limits.nodeWarnings, "complaints", eachUpTo: Limits.reasonBytes, "complaint")
+                status.warnings = try reader.readStrings(
+                    upTo: Limits.nodeWarnings, "complaints", eachUpTo: Limits.reasonBytes, "complaint")
             case 9: status.registryProblem = try reader.readString(upTo: Limits.reasonBytes, "Redis error")
             case 5:
                 status.keys = NodeStatus.Keys(
@@ -157,7 +158,8 @@ extension ByteReader {
                 }
                 for index in status.ledgers.indices { status.ledgers[index].counts = try reader.readTaskCounts() }
             case 13:
-                status.newTypes = try reader.readStrings(upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")
+                status.newTypes = try reader.readStrings(
+                    upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")
             default: return false
             }
             return true
@@ -173,7 +175,8 @@ extension ByteReader {
             busy: try readArray(upTo: Limits.busySlots, "busy slots") { reader throws(WireError) in
                 try reader.readBusySlot()
             },
-            taskTypes: try readStrings(upTo: Limits.servedTypes, "task types", eachUpTo: Limits.nameBytes, "task type"), completed: try readVarint(), failed: try readVarint(), duplicatesDiscarded: try readVarint(),
+            taskTypes: try readStrings(upTo: Limits.servedTypes, "task types", eachUpTo: Limits.nameBytes, "task type"),
+            completed: try readVarint(), failed: try readVarint(), duplicatesDiscarded: try readVarint(),
             stolen: try readVarint(),
             unwrittenResults: try readVarint(),
             isRegistryConnected: try readOptional { reader throws(WireError) in try reader.readBool() },

@@ -76,7 +76,8 @@ extension ByteReader {
         guard let end = ParentOutcome.End(rawValue: try readUInt8()) else { throw .invalid("dependency status") }
         return ParentOutcome(
             end: end,
-            result: try readOptionalByteString(upTo: Limits.parentResultBytes, "result of a parent"), resultBytes: try readVarint32("bytes of a parent's result"),
+            result: try readOptionalByteString(upTo: Limits.parentResultBytes, "result of a parent"),
+            resultBytes: try readVarint32("bytes of a parent's result"),
             failure: try readOptionalTaskFailure())
     }
 

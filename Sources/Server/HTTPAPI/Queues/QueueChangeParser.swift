@@ -27,13 +27,17 @@ enum QueueChangeParser {
         }
     }
 
-    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String) throws(JSONError) -> QueueField? {
+    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String)
+        throws(JSONError) -> QueueField?
+    {
         guard try reader.parser.peek() == .null else { return try readValue(from: &reader, named: key, fieldPointer) }
         try reader.parser.skipValue()
         return resetField(named: key)
     }
 
-    private static func readValue(from reader: inout FieldReader, named key: String, _ fieldPointer: String) throws(JSONError) -> QueueField? {
+    private static func readValue(from reader: inout FieldReader, named key: String, _ fieldPointer: String)
+        throws(JSONError) -> QueueField?
+    {
         switch key {
         case "paused": try reader.readBool(fieldPointer).map { .isPaused($0) }
         case "max_length": try reader.readInteger(fieldPointer, in: 0...Int(UInt32.max)).map { .maxLength(UInt32($0)) }

@@ -12,16 +12,21 @@ enum TaskTypeChangeParser {
         try FieldReader.parseSettingsChange(body, names: fieldNames, readField: readField)
     }
 
-    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String) throws(JSONError) -> TypeField? {
+    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String)
+        throws(JSONError) -> TypeField?
+    {
         // An invalid value also reads as nil, but the reported error then fails the request.
         switch key {
         case "endpoint": .endpoint(try reader.readURL(fieldPointer))
-        case "concurrency_per_node": .concurrency(try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { UInt32($0) })
+        case "concurrency_per_node":
+            .concurrency(try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { UInt32($0) })
         default: .breaker(try readBreaker(from: &reader, fieldPointer))
         }
     }
 
-    private static func readBreaker(from reader: inout FieldReader, _ pointer: String) throws(JSONError) -> TypeSettings.Breaker? {
+    private static func readBreaker(from reader: inout FieldReader, _ pointer: String) throws(JSONError) -> TypeSettings
+        .Breaker?
+    {
         guard try reader.expectValue(of: .object, pointer, "an object with \"failures\" and \"rest\"") else {
             return nil
         }

@@ -49,10 +49,6 @@ final class RPCDispatcher: PeerDelegate {
 
     // MARK: Sender checks
 
-    /// Never reword this phrase. Nodes of every release match it to distinguish a membership race from a replica that
-    /// cannot read their entries.
-    static let membersOnlyPhrase = "answers this to members of its cluster only"
-
     private func isSenderAllowed(_ peer: NodeID, for row: CallTable.Row) -> Bool {
         return switch row.senderPolicy {
         case .anyNode: true
@@ -66,8 +62,7 @@ final class RPCDispatcher: PeerDelegate {
     private func isKnownPeer(_ peer: NodeID) -> Bool { node.nodeID(named: peer.name) == peer }
 
     private func rejectMessage(_ peer: NodeID, _ tag: MessageTag, _ reply: PeerReply?) {
-        let reason = "\(peer.name) is not a cluster member (\(node.name) \(Self.membersOnlyPhrase))"
-        reply?(RemoteError(reason, wasExecuted: false).frame)
+        reply?(RemoteError.notMember(peer.name, rejectedBy: node.name).frame)
         // Log only at debug level, because a joining node may send too early, and a removed node may not know of its
         // removal yet.
         guard !components.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {

@@ -62,7 +62,7 @@ final class ReplicationSender: @unchecked Sendable {
                 guard case .failure(.refused(let remoteError)) = result else {
                     return handleReplicaReply(result, of: ledger, name, epoch, on: queue)
                 }
-                recordReplicaRejection(ledger, by: name, remoteError.reason)
+                recordReplicaRejection(ledger, by: name, remoteError)
                 // Delay the failure, or the same request would be rejected again in the same turn.
                 _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
                     queue.onLoop { self.handleReplicaReply(result, of: ledger, name, epoch, on: $0) }
@@ -106,9 +106,12 @@ final class ReplicationSender: @unchecked Sendable {
 
     /// Records that a replica cannot decode this node's entries. The ledger then lacks a replica, and other nodes may
     /// have the same problem.
-    private func recordReplicaRejection(_ ledger: LedgerID, by name: NodeName, _ reason: String) {
-        // This rejection means that one of the two nodes has an old view, which is not a version problem.
-        guard !reason.contains(RPCDispatcher.membersOnlyPhrase) else { return }
+    private func recordReplicaRejection(_ ledger: LedgerID, by name: NodeName, _ error: RemoteError) {
+        switch error.code {
+        case .notMember: return  // One of the two nodes has an old view, which is not a version problem.
+        case .other: break
+        }
+        let reason = error.reason
         if rejections.value(of: name, at: node.now) == nil {
             node.logger.error(
                 "a replica refused to store task changes from this node",

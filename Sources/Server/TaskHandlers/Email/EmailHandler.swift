@@ -53,7 +53,8 @@ struct EmailHandler: TaskHandler {
     }
 
     /// Fetches the attached cluster files. Throws as soon as their total size exceeds the message size limit.
-    private func fetchAttachments(of payload: OrderedJSON, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
+    private func fetchAttachments(of payload: OrderedJSON, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile]
+    {
         var files: [TaskID: StoredFile] = [:]
         var bytes = 0
         for id in EmailPayload.storedFiles(of: payload) {
