@@ -464,16 +464,6 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         if followers[index].holder == nearlyCaughtUpLearner { nearlyCaughtUpLearner = nil }
     }
 
-    /// Handles a follower whose node has a different store in the view, or that gossip reports as dead.
-    public mutating func removeFollower(_ name: NodeName, at now: Instant, into effects: inout [ReplicationEffect]) {
-        guard let index = followers.firstIndex(where: { $0.holder.name == name }) else { return }
-        if followers[index].isBackup {
-            reportUnreachable(index, &effects)
-        } else {
-            failLearner(index, &effects)
-        }
-    }
-
     /// Gives up on followers that have been failing for too long, and repeats a pending promotion request, which a
     /// voter may have missed.
     ///

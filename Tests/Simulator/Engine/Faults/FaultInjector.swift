@@ -51,8 +51,6 @@ final class FaultInjector: @unchecked Sendable {
         redisLatency = world.redis?.latency ?? .zero
     }
 
-    /// Whether a poison task still crashes the node that runs it.
-    var killsPoisoned: Bool { !isHealed }
 
     func scheduleFaults() {
         for fault in plan.faults {
