@@ -2,7 +2,7 @@ public import ApusPrimitives
 public import ApusTaskLedger
 
 extension ByteWriter {
-    public mutating func writeCreditClaim(_ value: CreditRequest) {
+    public mutating func writeCreditRequest(_ value: CreditRequest) {
         writeString(value.queue)
         writeUInt64(value.view)
         writeVarint(value.number)
@@ -14,7 +14,7 @@ extension ByteWriter {
         }
     }
 
-    public mutating func writeCreditLoan(_ value: CreditGrant) {
+    public mutating func writeCreditGrant(_ value: CreditGrant) {
         writeVarint(value.number)
         writeVarint(UInt64(value.credits))
         writeUInt8(value.shortage?.rawValue ?? 0)
@@ -22,7 +22,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    public mutating func readCreditClaim() throws(WireError) -> CreditRequest {
+    public mutating func readCreditRequest() throws(WireError) -> CreditRequest {
         let queue = try readString(upTo: Limits.nameBytes, "queue")
         guard NodeName.isValid(queue) else { throw .invalid("queue") }
         return CreditRequest(
@@ -34,7 +34,7 @@ extension ByteReader {
             })
     }
 
-    public mutating func readCreditLoan() throws(WireError) -> CreditGrant {
+    public mutating func readCreditGrant() throws(WireError) -> CreditGrant {
         CreditGrant(
             number: try readVarint(),
             credits: UInt32(try readBoundedVarint(upTo: UInt64(Limits.creditsPerGrant), "credits")),

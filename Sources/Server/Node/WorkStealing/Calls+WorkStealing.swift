@@ -122,8 +122,10 @@ extension Codec {
     }
     static var assignment: Codec<Assignment> { .init({ $0.writeAssignment($1) }, { try $0.readAssignment() }) }
     static var stealRequest: Codec<StealRequest> { .init({ $0.writeStealRequest($1) }, { try $0.readStealRequest() }) }
-    static var creditClaim: Codec<CreditRequest> { .init({ $0.writeCreditClaim($1) }, { try $0.readCreditClaim() }) }
-    static var creditLoan: Codec<CreditGrant> { .init({ $0.writeCreditLoan($1) }, { try $0.readCreditLoan() }) }
+    static var creditClaim: Codec<CreditRequest> {
+        .init({ $0.writeCreditRequest($1) }, { try $0.readCreditRequest() })
+    }
+    static var creditLoan: Codec<CreditGrant> { .init({ $0.writeCreditGrant($1) }, { try $0.readCreditGrant() }) }
 }
 
 extension Limits {

@@ -51,7 +51,6 @@ final class FaultInjector: @unchecked Sendable {
         redisLatency = world.redis?.latency ?? .zero
     }
 
-
     func scheduleFaults() {
         for fault in plan.faults {
             world.after(.milliseconds(Int64(fault.at))) { [self] in
