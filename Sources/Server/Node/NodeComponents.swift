@@ -70,7 +70,7 @@ extension NodeContext {
 
     private var componentsOnLoop: NodeComponents {
         #if DEBUG
-        loop.assertIsolated("Only on the loop: go there by `loop.run`.")
+        loop.assertIsolated("accessed off the event loop; use `loop.run`")
         #endif
         return components
     }

@@ -32,6 +32,7 @@ final class ViewDriver: @unchecked Sendable {
     var absence: AbsencePolicy
     let propagation: ViewPropagation
 
+    /// The view that this process last installed in the other components.
     var lastInstalled: View?
     var isRejoining = false
     /// Whether a probe of the node that holds this node's name is in flight.

@@ -138,6 +138,9 @@ extension Limits {
     static let healthWarningInterval = Duration.seconds(10)
     /// How long before its expiry an API token raises a warning.
     fileprivate static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
+    /// How long a declared type with waiting tasks may lack a worker before a warning is raised.
+    fileprivate static let firstWorkerGracePeriod = Duration.seconds(300)
+    fileprivate static let typesPerWarning = 10
     /// The mean sync time above which a disk is reported as slow.
     fileprivate static let slowSync = Duration.milliseconds(200)
     /// The age after which the last sync no longer indicates the disk's speed.

@@ -6,8 +6,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Performs the effects of the `TaskOwner` state machine: sends messages to replicas, executors and voters, and handles
-/// their responses.
+/// Performs the effects of the `TaskOwner` state machine: completes waiting requests, starts tasks, and passes
+/// messages for replicas, executors and voters to their senders.
 extension OwnedQueue {
     func perform(_ effects: [OwnerEffect]) {
         var settled: [NodeID: [AttemptID]] = [:]
@@ -24,7 +24,7 @@ extension OwnedQueue {
             case .settled(let attempts, let executor): settled[executor, default: []] += attempts
             case .ended(let record):
                 outcomeWaiters.notifyWaiters(record.id, record)
-                if dependencies.isWatched(record.id) { ended.append(record) }
+                if parents.isWatched(record.id) { ended.append(record) }
                 if record.status != .completed, record.spec.type == TaskSpec.nestedType { cancelWorkflow(of: record) }
                 node.outcomes.enqueue(record)
                 node.meters.onLoop.retries.recordFinished(record)
@@ -39,7 +39,7 @@ extension OwnedQueue {
                 notifyVoters(.drained(DrainedLedger(ledger: ledger, view: view, term: term, counts: counts)))
             }
         }
-        if !ended.isEmpty { dependencies.notifyWatchers(of: ended) }
+        if !ended.isEmpty { parents.notifyWatchers(of: ended) }
         if !starts.isEmpty {
             if failovers.awaitsFirstStart {
                 failovers.recordTaskStarts(in: starts.lazy.map(\.ledger), at: node.timestamp)

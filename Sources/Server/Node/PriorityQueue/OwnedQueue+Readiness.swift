@@ -11,11 +11,10 @@ extension OwnedQueue {
 
     /// Whether a majority of the voters has recently granted this node a permit.
     private var hasPermit: Bool { node.fence.isValid }
-    private var isConfirmed: Bool { node.views.isConfirmed }
 
     /// Whether this node's state is known to be current. While it is, any node that has replaced this one is still in
     /// its fencing delay and serves nothing newer.
-    var isAuthoritative: Bool { isConfirmed && hasPermit }
+    var isAuthoritative: Bool { node.views.isConfirmed && hasPermit }
 
     /// See `SettingsService.currentSettings`.
     var currentSettings: ClusterSettings? { isAuthoritative ? view?.settings : nil }
@@ -55,7 +54,7 @@ extension OwnedQueue {
         }
         if isAuthoritative { return nil }
         if voters.available.count < voters.needed { return noQuorumMessage(for: voters) }
-        return isConfirmed
+        return node.views.isConfirmed
             ? "\(node.name) has had no contact with a quorum (or its process was frozen) for "
                 + "\(Limits.permitLifetime.components.seconds)s; it accepts and starts tasks again once a majority of voters responds"
             : "\(node.name) is waiting for a majority of voters to confirm its membership; "

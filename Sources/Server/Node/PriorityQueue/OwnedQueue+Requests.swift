@@ -6,7 +6,6 @@ import ApusWire
 
 /// Handles submissions, lookups and cancellations from clients and peers.
 extension OwnedQueue {
-
     // MARK: Submission
 
     func submit(_ specs: [TaskSpec]) async -> Result<[AcceptedTask], OwnerRejection> {

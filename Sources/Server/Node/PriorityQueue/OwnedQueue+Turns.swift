@@ -35,9 +35,9 @@ extension OwnedQueue {
         updateReadiness()
         batches.acceptNextPart(on: self)
         if owner.isRecovering { owner.continueRecoveryScan(at: node.now) }
-        dependencies.queryParents(on: self)
+        parents.queryParents(on: self)
         advanceWorkflows()
-        dependencies.resolveSignals(on: self)
+        parents.resolveSignals(on: self)
         if owner.hasPendingCallbacks { owner.createPendingDeliveries(at: node.now) }
         owner.setFreeSlots(slots.onLoop { $0.freeSlots })
         claimCredits(for: startCapacity)

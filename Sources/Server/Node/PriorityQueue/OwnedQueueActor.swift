@@ -38,7 +38,7 @@ actor OwnedQueue {
     let batches: SubmissionBatches
     let thieves: StealRequestServer
     let workers: WorkerLeaseServer
-    let dependencies: ParentTracker
+    let parents: ParentTracker
     let replication: ReplicationSender
     let placement: ReplicaPlacement
     let failovers: FailoverHistory
@@ -54,7 +54,7 @@ actor OwnedQueue {
         batches = SubmissionBatches(node)
         thieves = StealRequestServer(node, ownTypes: taskTypes)
         workers = WorkerLeaseServer(node, seed: seed ^ node.identity.generation.rawValue)
-        dependencies = ParentTracker(node)
+        parents = ParentTracker(node)
         replication = ReplicationSender(node)
         placement = ReplicaPlacement(node)
         failovers = FailoverHistory(node)
@@ -120,7 +120,7 @@ actor OwnedQueue {
         demoteDeposedLedgers()
         // Clients that wait for a task that has moved must retry at its new owner.
         outcomeWaiters.cancelWaits { owner.task($0) == nil }
-        dependencies.retainWatchers(of: owner.ownedLedgers)
+        parents.retainWatchers(of: owner.ownedLedgers)
         for failover in newFailovers {
             guard let from = previous?.ledger(failover.ledger)?.primary.name, from != node.name else { continue }
             node.logger.warning(

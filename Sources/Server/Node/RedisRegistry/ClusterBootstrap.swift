@@ -57,18 +57,16 @@ final class ClusterBootstrap: @unchecked Sendable {
         } else {
             let count = node.seeds.count
             guard count > 1 else {
-                if count == 0 || node.isFirstSeed { bootstrapCluster() }
+                if count == 0 || node.isFirstSeed { node.views.bootstrapCluster(candidate) }
                 return
             }
             if node.isFirstSeed, node.now - startedAt > Limits.bootstrapDelay,
                 count - node.missingSeeds.count > count / 2
             {
-                bootstrapCluster()
+                node.views.bootstrapCluster(candidate)
             }
         }
     }
-
-    private func bootstrapCluster() { node.views.bootstrapCluster(candidate) }
 
     /// Whether any node has been seen in a cluster, however long ago. If so, this node waits to be added to that
     /// cluster.
@@ -85,7 +83,9 @@ final class ClusterBootstrap: @unchecked Sendable {
         switch result {
         case .success(let claim) where claim.id == candidate:
             // If this process was paused, its claim may be about to expire.
-            if !knowsCluster, let claimedAt, node.now - claimedAt < Limits.founderClaimValidity { bootstrapCluster() }
+            if !knowsCluster, let claimedAt, node.now - claimedAt < Limits.founderClaimValidity {
+                node.views.bootstrapCluster(candidate)
+            }
         case .success(let claim):
             claimedAt = nil
             // The other founder may exit before it bootstraps. Another node can then claim once its claim has expired.

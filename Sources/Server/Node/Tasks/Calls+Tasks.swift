@@ -96,13 +96,13 @@ extension Call {
     /// those that are still unfinished.
     static var parentStates: Call<[TaskID], [ParentReply]> {
         .init(.parents, from: .members, .parents, .parentReplies, by: \.queue) { queue, parents, caller in
-            queue.dependencies.lookUpParents(parents, for: caller.name, on: queue)
+            queue.parents.lookUpParents(parents, for: caller.name, on: queue)
         }
     }
 
     static var parentsFinished: Call<[ParentUpdate], Void> {
         .init(.parentsEnded, from: .members, .parentUpdates, .none, by: \.queue) { queue, updates, _ in
-            queue.dependencies.handleParentUpdates(updates, on: queue)
+            queue.parents.handleParentUpdates(updates, on: queue)
         }
     }
 }

@@ -1,12 +1,5 @@
 import ApusPrimitives
-import ApusService
-import ApusTaskLedger
-import ApusViews
-import ApusWire
 import Synchronization
-
-// Task types that a client has declared in its code. The cluster accepts tasks of these types before any worker has
-// served them.
 
 /// Rate-limits the lookups of unknown task types on other nodes, so that a client that repeatedly submits a misspelled
 /// type cannot overload the cluster.
@@ -24,9 +17,6 @@ final class TypeLookupLimiter: Sendable {
 }
 
 extension Limits {
-    /// How long a declared type with waiting tasks may lack a worker before a warning is raised.
-    static let firstWorkerGracePeriod = Duration.seconds(300)
-    static let typesPerWarning = 10
     fileprivate static let typeLookupsPerSecond = 20
     /// The time after which all nodes are assumed to know a new task type.
     static let newTypeAge = Duration.seconds(10)
