@@ -104,8 +104,8 @@ import Testing
         records.append(.copyEnds(Sample.ledger, .incoming, committed: 8, evictedUpTo: Sample.task(4)))
         let stored = try Self.replay(records + [Self.entriesRecord(9...9)])
         #expect(Self.taskNumbers(stored) == [5, 6, 8, 9])
-        #expect(stored.copies.first?.state.mayHaveEvicted(Sample.task(4)) == true)
-        #expect(stored.copies.first?.state.mayHaveEvicted(Sample.task(10)) == false)
+        #expect(stored.copies.first?.state.evictions.mayContain(Sample.task(4)) == true)
+        #expect(stored.copies.first?.state.evictions.mayContain(Sample.task(10)) == false)
     }
 
     /// The journal starts at the snapshot's start marker, because earlier records were deleted.

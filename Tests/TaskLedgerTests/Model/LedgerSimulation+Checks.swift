@@ -99,7 +99,9 @@ extension LedgerSimulation {
             else {
                 return "nobody serves \(ledger.id)"
             }
-            if copy.state.unfinishedCount > 0 { return "\(copy.state.unfinishedCount) tasks of \(ledger.id) are open" }
+            if copy.state.usage.unfinishedCount > 0 {
+                return "\(copy.state.usage.unfinishedCount) tasks of \(ledger.id) are open"
+            }
             for backup in ledger.backups {
                 guard let node = index(of: backup.name), let other = nodes[node].copy(of: ledger.id) else {
                     return "\(backup) has no copy of \(ledger.id)"

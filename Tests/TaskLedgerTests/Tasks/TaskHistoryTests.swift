@@ -111,13 +111,13 @@ import Testing
     @Test func historyCountsTowardTheLedgersSize() {
         var state = LedgerState()
         state.apply(.accepted(Sample.acceptance(1)))
-        let before = state.cost
+        let before = state.usage.cost
         state.apply(Self.leaseEvent(1, at: 1, isStarted: true))
         state.apply(.rescheduled(Self.id, Sample.token(1), Sample.failure, due: .zero, at: Self.timestamp(2)))
-        #expect(state.cost > before)
+        #expect(state.usage.cost > before)
         state.apply(.cancelled(Self.id, at: Self.timestamp(3)))
         state.apply(.evicted(Self.id))
-        #expect(state.cost == 0)
+        #expect(state.usage.cost == 0)
     }
 }
 

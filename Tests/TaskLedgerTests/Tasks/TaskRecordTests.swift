@@ -121,24 +121,24 @@ import Testing
         state.apply(.accepted(Sample.acceptance(1)))
         state.apply(.accepted(Sample.acceptance(1)))
         state.apply(.accepted(Sample.acceptance(2, due: .zero)))
-        #expect(state.unfinishedCount == 2)
-        #expect(state.statusCountsByQueue["default"] == [1, 0, 1, 0, 0, 0, 0, 0])
+        #expect(state.usage.unfinishedCount == 2)
+        #expect(state.queues.statusCounts["default"] == [1, 0, 1, 0, 0, 0, 0, 0])
         state.markDue(Sample.task(2))
         state.apply(.leased(Sample.task(1), Sample.lease(1)))
         #expect(state.leased == [Sample.task(1)])
-        #expect(state.statusCountsByQueue["default"] == [0, 0, 1, 1, 0, 0, 0, 0])
+        #expect(state.queues.statusCounts["default"] == [0, 0, 1, 1, 0, 0, 0, 0])
         state.apply(
             .completed(Sample.task(1), Sample.token(1), result: [1, 2], by: Sample.name("x"), at: Sample.timestamp))
         #expect(state.leased.isEmpty)
-        #expect(state.unfinishedCount == 1)
+        #expect(state.usage.unfinishedCount == 1)
         state.apply(.evicted(Sample.task(2)))
         #expect(state[Sample.task(2)] != nil, "an open task is not forgotten")
         state.apply(.evicted(Sample.task(1)))
         state.apply(.expired(Sample.task(2), at: Sample.timestamp))
         state.apply(.evicted(Sample.task(2)))
-        #expect(state.statusCountsByQueue.isEmpty)
-        #expect(state.cost == 0)
-        #expect(state.unfinishedCount == 0)
+        #expect(state.queues.statusCounts.isEmpty)
+        #expect(state.usage.cost == 0)
+        #expect(state.usage.unfinishedCount == 0)
     }
 
     @Test func snapshotRecordReplacesTheExistingRecord() {
@@ -147,8 +147,8 @@ import Testing
         var record = TaskRecord(Sample.acceptance(1))
         record.apply(.leased(Sample.task(1), Sample.lease(1)))
         state.insert(record)
-        #expect(state.statusCountsByQueue["default"]?[Int(TaskStatus.pending.rawValue)] == 0)
+        #expect(state.queues.statusCounts["default"]?[Int(TaskStatus.pending.rawValue)] == 0)
         #expect(state.leased == [Sample.task(1)])
-        #expect(state.unfinishedCount == 1)
+        #expect(state.usage.unfinishedCount == 1)
     }
 }

@@ -7,7 +7,7 @@ extension OwnedLedger {
     }
 
     func isUnknownTask(_ id: TaskID) -> Bool {
-        !primary.state.contains(id) && !primary.state.hasEvicted(id)
+        !primary.state.contains(id) && !primary.state.evictions.contains(id)
     }
 
     func awaitsSteps(_ root: TaskID?) -> Bool {

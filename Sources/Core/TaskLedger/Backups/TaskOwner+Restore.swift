@@ -64,8 +64,8 @@ extension TaskOwner {
         let state = ledgers[index].primary.state
         return ids.map { id in
             if state.contains(id) { return .present }
-            if state.hasEvicted(id) { return .evicted }
-            return state.mayHaveEvicted(id) && !state.mayHaveMissed(id, in: ledger, at: now)
+            if state.evictions.contains(id) { return .evicted }
+            return state.evictions.mayContain(id) && !state.mayHaveMissed(id, in: ledger, at: now)
                 ? .possiblyEvicted : .unknown
         }
     }

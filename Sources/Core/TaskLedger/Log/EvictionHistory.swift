@@ -9,7 +9,7 @@ public struct EvictionHistory: Sendable {
     /// those tasks.
     public private(set) var counts = TaskCounts()
     /// Recently evicted tasks with the token of their outcome.
-    private(set) var recent: [TaskID: FencingToken] = [:]  // Bound: `Limits.rememberedEvictions`.
+    private var recent: [TaskID: FencingToken] = [:]  // Bound: `Limits.rememberedEvictions`.
     /// The keys of `recent`, oldest first.
     private var order: Deque<TaskID> = []
     /// Tasks up to this ID may have been evicted although `recent` does not list them.

@@ -33,25 +33,6 @@ public struct LedgerState: Sendable {
     /// Completed tasks whose results are stored outside the ledger. Sort the set before iterating, for determinism.
     private(set) var detached: Set<TaskID> = []  // Bound: one entry per task.
 
-    public var unfinishedCount: Int { usage.unfinishedCount }
-    public var unfinishedCost: Int { usage.unfinishedCost }
-    public var cost: Int { usage.cost }
-    public var outcomeCount: Int { usage.outcomeCount }
-    public var outcomeCost: Int { usage.outcomeCost }
-    public var deadLetterCount: Int { usage.deadLetterCount }
-    public var deadLetterCost: Int { usage.deadLetterCost }
-    var storedValueUsage: (cost: Int, files: Int, fileBytes: Int) { usage.storedValues }
-    var fileBytes: Int { usage.fileBytes }
-    public var statusCountsByQueue: [String: [Int]] { queues.statusCounts }
-    public var unfinishedCostByQueue: [String: Int] { queues.unfinishedCost }
-    var retrying: SortedChunks<TaskID> { queues.retrying }
-    var retryingCountByQueue: [String: Int] { queues.retryingCounts }
-    public var evictedCounts: TaskCounts { evictions.counts }
-    public var evictedUpTo: TaskID? { evictions.highestID }
-    var recentlyEvicted: [TaskID: FencingToken] { evictions.recent }
-    public func hasEvicted(_ id: TaskID) -> Bool { evictions.contains(id) }
-    func mayHaveEvicted(_ id: TaskID) -> Bool { evictions.mayContain(id) }
-
     mutating func recordEvictions(upTo id: TaskID?, counts: TaskCounts? = nil) {
         evictions.raiseHorizon(to: id, counts: counts)
     }

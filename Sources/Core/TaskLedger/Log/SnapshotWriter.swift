@@ -44,8 +44,8 @@ public struct SnapshotWriter: Sendable {
         if walk.isDone {
             records.append(
                 .copyEnds(
-                    id, .snapshot, committed: copy.committed, evictedUpTo: copy.state.evictedUpTo,
-                    counts: copy.state.evictedCounts))
+                    id, .snapshot, committed: copy.committed, evictedUpTo: copy.state.evictions.highestID,
+                    counts: copy.state.evictions.counts))
             current = nil
         } else {
             current = (id, walk)

@@ -43,13 +43,13 @@ extension TaskOwner {
                 return violation
             }
             if owned.fencedUntil == nil { unfenced.merge(queued, uniquingKeysWith: +) }
-            if depth != state.statusCountsByQueue {
-                return "statusCountsByQueue of \(owned.primary.id) is \(state.statusCountsByQueue), counted \(depth)"
+            if depth != state.queues.statusCounts {
+                return "statusCountsByQueue of \(owned.primary.id) is \(state.queues.statusCounts), counted \(depth)"
             }
-            if open != state.unfinishedCount {
-                return "unfinishedCount of \(owned.primary.id) is \(state.unfinishedCount), counted \(open)"
+            if open != state.usage.unfinishedCount {
+                return "unfinishedCount of \(owned.primary.id) is \(state.usage.unfinishedCount), counted \(open)"
             }
-            if cost != state.cost { return "cost of \(owned.primary.id) is \(state.cost), counted \(cost)" }
+            if cost != state.usage.cost { return "cost of \(owned.primary.id) is \(state.usage.cost), counted \(cost)" }
             if leased.sorted() != state.leased { return "leased of \(owned.primary.id) is \(state.leased)" }
         }
         if unfenced != scheduler.readyCountByQueue {

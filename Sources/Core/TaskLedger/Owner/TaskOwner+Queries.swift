@@ -11,7 +11,7 @@ extension TaskOwner {
     public func task(_ id: TaskID) -> TaskRecord? { ledgers.find(id) { $0 }?.value }
 
     /// Returns whether one of this node's ledgers has recently evicted the task.
-    public func hasEvicted(_ id: TaskID) -> Bool { ledgers.contains { $0.primary.state.recentlyEvicted[id] != nil } }
+    public func hasEvicted(_ id: TaskID) -> Bool { ledgers.contains { $0.primary.state.evictions.contains(id) } }
 
     /// Returns the ledger of this node that contains the task, if any.
     public func ledger(of id: TaskID) -> LedgerID? { index(of: id).map { ledgers[$0].primary.id } }
@@ -32,7 +32,7 @@ extension TaskOwner {
     }
 
     public func unfinishedCount(of ledger: LedgerID) -> Int? {
-        index(of: ledger).map { ledgers[$0].primary.state.unfinishedCount }
+        index(of: ledger).map { ledgers[$0].primary.state.usage.unfinishedCount }
     }
 
     /// The approximate size of all tasks and keys in bytes.
@@ -51,7 +51,7 @@ extension TaskOwner {
         }
     }
 
-    public var unfinishedCount: Int { ledgers.reduce(0) { $0 + $1.primary.state.unfinishedCount } }
+    public var unfinishedCount: Int { ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCount } }
 
     /// Returns whether this attempt has finished its task, but the outcome is not visible yet.
     public func isOutcomeUncommitted(_ attempt: AttemptID) -> Bool {

@@ -108,7 +108,7 @@ struct ReadyScheduler: Sendable {
 
     private func leaseCounts(of queue: String, in ledgers: [OwnedLedger]) -> [CreditRequest.LeaseCount] {
         ledgers.map { owned in
-            let counts = owned.primary.state.statusCountsByQueue[queue]
+            let counts = owned.primary.state.queues.statusCounts[queue]
             return CreditRequest.LeaseCount(
                 ledger: owned.primary.id,
                 count: UInt32(clamping: counts?[Int(TaskStatus.processing.rawValue)] ?? 0))

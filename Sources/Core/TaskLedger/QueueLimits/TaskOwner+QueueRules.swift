@@ -37,14 +37,14 @@ extension TaskOwner {
     /// Returns the number of the queue's unfinished tasks that this node owns.
     public func length(of queue: String) -> Int {
         ledgers.reduce(0) { total, owned in
-            guard let counts = owned.primary.state.statusCountsByQueue[queue] else { return total }
+            guard let counts = owned.primary.state.queues.statusCounts[queue] else { return total }
             return total + TaskStatus.allCases.reduce(0) { $0 + ($1.isFinal ? 0 : counts[Int($1.rawValue)]) }
         }
     }
 
     /// Returns the approximate bytes of the queue's unfinished tasks that this node owns.
     public func bytes(of queue: String) -> Int {
-        ledgers.reduce(0) { $0 + ($1.primary.state.unfinishedCostByQueue[queue] ?? 0) }
+        ledgers.reduce(0) { $0 + ($1.primary.state.queues.unfinishedCost[queue] ?? 0) }
     }
 
     /// The remaining capacity of one queue on this node.

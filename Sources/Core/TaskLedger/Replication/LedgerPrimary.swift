@@ -329,8 +329,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             ledger: id, term: term, number: followers[index].copyNumber, isFirst: scanInProgress == nil,
             isLast: scan.isDone,
             position: position, records: part.records, keys: part.keys, committed: committed,
-            evictedUpTo: scan.isDone ? copy.state.evictedUpTo : nil,
-            evictedCounts: scan.isDone ? copy.state.evictedCounts : TaskCounts())
+            evictedUpTo: scan.isDone ? copy.state.evictions.highestID : nil,
+            evictedCounts: scan.isDone ? copy.state.evictions.counts : TaskCounts())
     }
 
     private func appendRequest(after position: LogPosition, _ entries: [LedgerEntry], offerAfter: UInt64 = 0)

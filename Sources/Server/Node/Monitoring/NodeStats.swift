@@ -106,7 +106,7 @@ extension OwnedQueue {
             update(&queues[index])
         }
         for ledger in owner.ownedLedgers {
-            for (name, counts) in owner.copy(of: ledger)?.state.statusCountsByQueue ?? [:] {
+            for (name, counts) in owner.copy(of: ledger)?.state.queues.statusCounts ?? [:] {
                 let index = node.meters.onLoop.tasks.queueIndex(of: name, isUsed: counts.contains { $0 > 0 })
                 if index == 0, together.count < Limits.queuesSampledForAge { together.insert(name) }
                 update(index) { queue in for (status, count) in counts.enumerated() { queue.depth[status] += count } }

@@ -149,7 +149,7 @@ extension OwnedQueue {
         var row = counted
         row.markSampled()
         for ledger in owner.ownedLedgers {
-            for (queue, counts) in (owner.copy(of: ledger)?.state.statusCountsByQueue ?? [:]).prefix(
+            for (queue, counts) in (owner.copy(of: ledger)?.state.queues.statusCounts ?? [:]).prefix(
                 Limits.meteredQueues)
             {
                 let waiting = [TaskStatus.scheduled, .blocked, .pending].reduce(0) { $0 + counts[Int($1.rawValue)] }

@@ -276,9 +276,9 @@ final class ClusterInspector: @unchecked Sendable {
             node.inspect { core in
                 core.servedLedgers.contains { served in
                     let state = served.copy.state
-                    return state.hasEvicted(id)
+                    return state.evictions.contains(id)
                         || isPast && TaskID.tag(of: served.copy.id) == id.ledgerTag && state[id] == nil
-                            && state.evictedUpTo.map { id <= $0 } ?? false
+                            && state.evictions.highestID.map { id <= $0 } ?? false
                 }
             } ?? false
         }
@@ -358,7 +358,7 @@ struct ReadyList {
     /// Adds the ready tasks of a ledger to the snapshot.
     /// - Parameter type: A task type that the node cannot run. Such tasks, like worker tasks, are left out of `best`.
     mutating func add(_ copy: LedgerCopy, excluding type: String?, isFenced: Bool) {
-        guard copy.state.unfinishedCount > 0, copy.state.unfinishedCount < 2000 else { return }
+        guard copy.state.usage.unfinishedCount > 0, copy.state.usage.unfinishedCount < 2000 else { return }
         for record in copy.state.tasks where record.status == .pending {
             let id = record.id
             pending.insert(id)

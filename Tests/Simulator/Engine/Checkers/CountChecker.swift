@@ -11,14 +11,16 @@ struct CountChecker {
     /// The log position and counts of each ledger's primary at the last inspection.
     private var served: [LedgerID: (place: LogPosition, counts: TaskCounts)] = [:]
 
-    mutating func recordCounts(ofPrimary copy: LedgerCopy) { served[copy.id] = (copy.last, copy.state.evictedCounts) }
+    mutating func recordCounts(ofPrimary copy: LedgerCopy) {
+        served[copy.id] = (copy.last, copy.state.evictions.counts)
+    }
 
     func countMismatch(in copy: LedgerCopy) -> String? {
-        guard let (place, counts) = served[copy.id], place == copy.last, counts != copy.state.evictedCounts else {
+        guard let (place, counts) = served[copy.id], place == copy.last, counts != copy.state.evictions.counts else {
             return nil
         }
         return
-            "has forgotten \(copy.state.evictedCounts.values) of \(copy.id) at \(place), and its primary \(counts.values)"
+            "has forgotten \(copy.state.evictions.counts.values) of \(copy.id) at \(place), and its primary \(counts.values)"
     }
 
     static func countMismatch(in report: ClusterReport) -> String? {

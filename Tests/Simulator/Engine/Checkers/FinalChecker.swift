@@ -75,9 +75,9 @@ struct FinalChecker {
         for node in world.nodes {
             let open =
                 node.inspect { core in
-                    core.servedLedgers.lazy.filter { $0.copy.state.unfinishedCount > 0 }.compactMap { served in
+                    core.servedLedgers.lazy.filter { $0.copy.state.usage.unfinishedCount > 0 }.compactMap { served in
                         served.copy.state.tasks.filter { !$0.status.isFinal }.min { $0.id < $1.id }
-                            .map { (served.copy.id, served.copy.state.unfinishedCount, $0) }
+                            .map { (served.copy.id, served.copy.state.usage.unfinishedCount, $0) }
                     }.first
                 } ?? nil
             guard let (ledger, count, task) = open else { continue }

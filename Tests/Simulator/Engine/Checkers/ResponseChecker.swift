@@ -105,7 +105,7 @@ final class ResponseChecker: @unchecked Sendable {
     /// finished tasks that wait to be written to the registry do not.
     private func checkCapacityRejection(for count: Int, at node: Int) -> Violation? {
         let open = world.nodes[node].inspect { core in
-            core.servedLedgers.reduce(0) { $0 + $1.copy.state.unfinishedCount }
+            core.servedLedgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount }
         }
         guard let open, open + count < world.settings.maxQueued / 2,
             !groundTruth.wasAffectedByFault(node, since: world.now),

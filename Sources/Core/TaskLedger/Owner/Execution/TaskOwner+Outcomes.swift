@@ -144,7 +144,7 @@ extension TaskOwner {
 
     /// Settles a report for a recently evicted task. A report for a task that was never known is not settled.
     private mutating func discardReportForEvictedTask(_ report: AttemptReport, from executor: NodeID, in index: Int) {
-        guard let final = ledgers[index].primary.state.recentlyEvicted[report.attempt.id] else { return }
+        guard let final = ledgers[index].primary.state.evictions.finalToken(of: report.attempt.id) else { return }
         if ledgers[index].registerDuplicate(report, of: final) { meters.counters.duplicatesDiscarded += 1 }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }

@@ -79,7 +79,7 @@ extension TaskOwner {
             if ledgers[position].fencedUntil != nil { scheduler.ready.setFenced(true, role.ledger) }
             resultFiles.recordChange()
             countRunningTasks(in: position)
-            let recovered = ledgers[position].primary.state.unfinishedCount
+            let recovered = ledgers[position].primary.state.usage.unfinishedCount
             if role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
                 ledgers[position].recordMissedRange(at: now, timestamp: timestamp)
             }

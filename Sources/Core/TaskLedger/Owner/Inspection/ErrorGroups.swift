@@ -124,10 +124,10 @@ extension LedgerInspector {
         }
         var remaining = min(settings.tasksPerStep, Limits.deadLettersPerStep)
         for owned in ledgers {
-            let retrying = owned.primary.state.retrying
+            let retrying = owned.primary.state.queues.retrying
             while let position = retrying.position(before: scan.retryCursors[owned.primary.id]) {
                 guard scan.scannedRetries < Limits.groupedRetries else {
-                    let all = ledgers.reduce(0) { $0 + $1.primary.state.retrying.count }
+                    let all = ledgers.reduce(0) { $0 + $1.primary.state.queues.retrying.count }
                     scan.groups.ungrouped += UInt64(max(0, all - scan.scannedRetries))
                     return true
                 }

@@ -20,15 +20,16 @@ public struct LedgerInspector {
 
     public var outcomeSummary: OutcomeSummary {
         OutcomeSummary(
-            count: ledgers.reduce(0) { $0 + $1.primary.state.outcomeCount },
-            cost: ledgers.reduce(0) { $0 + $1.primary.state.outcomeCost }, evictedEarly: counters.outcomesEvictedEarly)
+            count: ledgers.reduce(0) { $0 + $1.primary.state.usage.outcomeCount },
+            cost: ledgers.reduce(0) { $0 + $1.primary.state.usage.outcomeCost },
+            evictedEarly: counters.outcomesEvictedEarly)
     }
 
     public var deadLetterSummary: DeadLetterSummary {
         let oldest = ledgers.compactMap(\.retention.deadLetters.first?.failedAt).min()
         return DeadLetterSummary(
-            count: ledgers.reduce(0) { $0 + $1.primary.state.deadLetterCount },
-            cost: ledgers.reduce(0) { $0 + $1.primary.state.deadLetterCost }, oldest: oldest,
+            count: ledgers.reduce(0) { $0 + $1.primary.state.usage.deadLetterCount },
+            cost: ledgers.reduce(0) { $0 + $1.primary.state.usage.deadLetterCost }, oldest: oldest,
             dropped: counters.deadLettersEvicted)
     }
 
@@ -42,7 +43,7 @@ public struct LedgerInspector {
     public func statusCountsByQueue() -> [(queue: String, counts: [Int])] {
         var total: [String: [Int]] = [:]
         for owned in ledgers {
-            for (queue, counts) in owned.primary.state.statusCountsByQueue {
+            for (queue, counts) in owned.primary.state.queues.statusCounts {
                 total[queue] = total[queue].map { zip($0, counts).map(+) } ?? counts
             }
         }

@@ -29,7 +29,7 @@ extension TaskOwner {
         var running: [String: Int] = [:]
         var remaining = Limits.meteredQueues
         for owned in ledgers {
-            for (queue, counts) in owned.primary.state.statusCountsByQueue.prefix(remaining) {
+            for (queue, counts) in owned.primary.state.queues.statusCounts.prefix(remaining) {
                 remaining -= 1
                 running[queue, default: 0] += counts[Int(TaskStatus.processing.rawValue)]
             }

@@ -27,7 +27,7 @@ extension TaskOwner {
                     rows.append(WaitingTasks(queue: queue, type: type, reason: reason, count: UInt64(count)))
                 }
             }
-            let retrying = ledgers.reduce(0) { $0 + ($1.primary.state.retryingCountByQueue[queue] ?? 0) }
+            let retrying = ledgers.reduce(0) { $0 + ($1.primary.state.queues.retryingCounts[queue] ?? 0) }
             addRow(.delayed, counts[Int(TaskStatus.scheduled.rawValue)] - retrying)
             addRow(.retrying, retrying)
             addRow(.others, counts[Int(TaskStatus.blocked.rawValue)])

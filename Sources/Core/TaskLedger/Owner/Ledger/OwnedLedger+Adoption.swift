@@ -32,7 +32,9 @@ extension OwnedLedger {
         let isMissed =
             isFromOrphan && state.mayHaveMissed(acceptance.id, in: primary.id, at: now)
             && state.keys[acceptance.adoptionMarker].map { $0.expiresAt <= now } ?? true
-        guard isForeign || isMissed ? !state.hasEvicted(acceptance.id) : !state.mayHaveEvicted(acceptance.id)
+        guard
+            isForeign || isMissed
+                ? !state.evictions.contains(acceptance.id) : !state.evictions.mayContain(acceptance.id)
         else { return false }
         // A task's own ledger must adopt it, regardless of where its key's home is now.
         return isFromOrphan && !isForeign || isReplaced || isKeyFreeForAdoption(acceptance, isFromOrphan, at: now)

@@ -9,7 +9,7 @@ public import ApusPrimitives
 extension OwnedLedger {
     mutating func recordMissedRange(at now: Instant, timestamp: Timestamp) {
         let ledger = primary.id
-        let newest = [primary.state.tasks.newest, primary.state.evictedUpTo].compactMap(\.self).max()
+        let newest = [primary.state.tasks.newest, primary.state.evictions.highestID].compactMap(\.self).max()
         let marker = KeyBinding(
             name: OrphanedCopy.missedRangeMarker(of: ledger),
             body: BodyDigest(high: UInt64(clamping: timestamp.milliseconds), low: 0),

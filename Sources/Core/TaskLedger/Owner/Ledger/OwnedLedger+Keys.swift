@@ -21,7 +21,7 @@ extension OwnedLedger {
         if let name = spec.keyName, let bound = primary.state.keys[name], bound.expiresAt > now {
             return bound.body == spec.idempotency?.body ? .repeated(bound.task) : .conflict(bound.task)
         }
-        return primary.state.contains(id) || primary.state.hasEvicted(id) ? .repeated(id) : nil
+        return primary.state.contains(id) || primary.state.evictions.contains(id) ? .repeated(id) : nil
     }
 
     // MARK: Unique keys

@@ -34,7 +34,7 @@ extension OwnedLedger {
         // When over the byte limit, failed workflows keep no more tasks than there are other evictable outcomes.
         while budget > 0, let oldest = retention.oldestRetryableWorkflow,
             retention.retryableTaskCount > limits.retryableWorkflowTasks
-                || primary.state.outcomeCost > limits.outcomeBytes
+                || primary.state.usage.outcomeCost > limits.outcomeBytes
                     && retention.retryableTaskCount > retention.evictableCount && !retention.hasReleasedSteps
         {
             budget -= 1
@@ -65,10 +65,10 @@ extension OwnedLedger {
     /// Returns whether a ledger has too many dead letters or bytes. Dead letters retained for workflows are excluded,
     /// because one large step group would otherwise displace all others.
     func exceedsDeadLetterLimits(_ limits: Retention) -> Bool {
-        let count = primary.state.deadLetterCount
+        let count = primary.state.usage.deadLetterCount
         let retainedCount = retention.retainedDeadLetterCount
         guard count > retainedCount else { return false }
-        let cost = primary.state.deadLetterCost
+        let cost = primary.state.usage.deadLetterCost
         return count - retainedCount > limits.deadLetters
             || cost - cost / count * retainedCount > limits.deadLetterBytes
     }

@@ -76,7 +76,8 @@ struct OwnedLedger: Sendable {
     /// Returns whether the ledger needs no maintenance.
     func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
         (isHome || retainsOutcomes) && !shards.hasMoves && retention.unwrittenCount == 0 && !recovery.hasPostponedTails
-            && !retention.hasReleasedSteps && primary.state.unfinishedCount == 0 && primary.isIdle(isLinked: isLinked)
+            && !retention.hasReleasedSteps && primary.state.usage.unfinishedCount == 0
+            && primary.isIdle(isLinked: isLinked)
     }
 
     // MARK: Shard handover

@@ -76,7 +76,7 @@ extension TaskOwner {
         ledgers[index].releaseExcessWorkflows(limits: retention, budget: &remaining)
         while remaining > 0,
             ledgers[index].retention.evictableCount + held.count > limit
-                || ledgers[index].primary.state.outcomeCost > bytes,
+                || ledgers[index].primary.state.usage.outcomeCost > bytes,
             let oldest = ledgers[index].retention.popOldestEvictable()
         {
             remaining -= 1
@@ -92,7 +92,7 @@ extension TaskOwner {
         }
         while remaining > 0,
             ledgers[index].retention.unwrittenCountWithoutDeadLetters > retention.unwrittenOutcomes
-                || ledgers[index].primary.state.outcomeCost > retention.outcomeBytes && !hasMoreToRelease,
+                || ledgers[index].primary.state.usage.outcomeCost > retention.outcomeBytes && !hasMoreToRelease,
             let oldest = ledgers[index].retention.nextUnwritten
         {
             remaining -= 1
@@ -188,7 +188,7 @@ extension TaskOwner {
     public var fileUsage: FileQuota {
         FileQuota(
             count: ledgers.reduce(0) { $0 + $1.primary.state.detached.count },
-            bytes: ledgers.reduce(0) { $0 + $1.primary.state.fileBytes })
+            bytes: ledgers.reduce(0) { $0 + $1.primary.state.usage.fileBytes })
     }
 
     /// Records a result's new holders, after some former holders have left or lost their disks.

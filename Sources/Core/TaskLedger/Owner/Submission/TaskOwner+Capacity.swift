@@ -23,9 +23,9 @@ extension TaskOwner {
     /// their limits.
     public var usedCapacityBytes: Int {
         ledgers.reduce(0) { total, owned in
-            total + owned.primary.state.unfinishedCost
-                + max(0, owned.primary.state.outcomeCost - settings.retention.outcomeBytes)
-                + max(0, owned.primary.state.deadLetterCost - settings.retention.deadLetterBytes)
+            total + owned.primary.state.usage.unfinishedCost
+                + max(0, owned.primary.state.usage.outcomeCost - settings.retention.outcomeBytes)
+                + max(0, owned.primary.state.usage.deadLetterCost - settings.retention.deadLetterBytes)
         }
     }
 
@@ -50,8 +50,8 @@ extension TaskOwner {
         var excessTasks = Double(remainingCapacity == 0 ? 1 : 0)
         let bytes = first.capacityCost - remainingCapacityBytes
         if bytes > 0 {
-            let open = ledgers.reduce(0) { $0 + $1.primary.state.unfinishedCount }
-            let cost = ledgers.reduce(0) { $0 + $1.primary.state.unfinishedCost }
+            let open = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCount }
+            let cost = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCost }
             excessTasks = max(excessTasks, Double(bytes) * Double(max(open, 1)) / Double(max(cost, 1)))
         }
         return meters.drain.secondsToDrain(excessTasks)

@@ -100,7 +100,9 @@ extension TaskOwner {
         if let decision = ledgers[index].existingDecision(spec, id, at: now) { return decision }
         if spec.expiry != 0, let task = coalesce(spec, id, in: index, at: now) { return .coalesced(task) }
         // Check only resent tasks: a new ID may look old because the node that generated it has a slow clock.
-        if isResend, spec.idempotency == nil, ledgers[index].primary.state.mayHaveEvicted(id) { return .unknown(id) }
+        if isResend, spec.idempotency == nil, ledgers[index].primary.state.evictions.mayContain(id) {
+            return .unknown(id)
+        }
         guard spec.expiry != 0 else { return .late(id) }
         guard countWithinQueueLimits([spec]) == 1 else { return .queueFull(id) }
         let acceptance = Acceptance(id: id, spec: spec, at: now)

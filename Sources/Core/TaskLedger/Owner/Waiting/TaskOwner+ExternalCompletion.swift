@@ -51,10 +51,10 @@ extension TaskOwner {
     /// Returns whether a value fits the storage limits. Signals and files are never evicted, so they are rejected at
     /// capacity. They leave a quarter of the file quota to the results of tasks.
     private func canStore(_ value: TaskResult, for record: TaskRecord, in index: Int) -> Bool {
-        let cost = ledgers[index].primary.state.storedValueUsage.cost + record.cost + value.cost
+        let cost = ledgers[index].primary.state.usage.storedValues.cost + record.cost + value.cost
         guard cost <= settings.retention.storedValueBytes else { return false }
         guard value.detached != nil else { return true }
-        let stored = ledgers.map(\.primary.state.storedValueUsage)
+        let stored = ledgers.map(\.primary.state.usage.storedValues)
         return stored.reduce(value.byteCount) { $0 + $1.fileBytes } <= fileQuota.bytes / 4 * 3
             && stored.reduce(1) { $0 + $1.files } <= fileQuota.count / 4 * 3
     }
