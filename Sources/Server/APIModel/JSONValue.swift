@@ -65,10 +65,12 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     public init(stringLiteral value: String) { self = .string(value) }
     public init(integerLiteral value: Int64) { self = .integer(value) }
     public init(booleanLiteral value: Bool) { self = .bool(value) }
-    public init(arrayLiteral elements: JSONValue...) { self = .array(elements) }
+    
+    // The collection literals are not inlined, because the schemas have hundreds of them, which would slow the build.
+    @inline(never) public init(arrayLiteral elements: JSONValue...) { self = .array(elements) }
 
     /// Creates an object. If a key appears twice, the last value wins.
-    public init(dictionaryLiteral elements: (String, JSONValue)...) {
+    @inline(never) public init(dictionaryLiteral elements: (String, JSONValue)...) {
         self = .object(Dictionary(elements, uniquingKeysWith: { $1 }))
     }
 

@@ -58,6 +58,8 @@ extension ResponseDocument {
 ///
 /// The document's initializers must assign every field that is not optional. The compiler cannot check this, so reading
 /// or writing an unassigned field traps.
+///
+/// The initializer and the accessors are not inlined, because a copy for every field would slow the build.
 @propertyWrapper public struct Field<Value: FieldValue>: Sendable {
     private var storage: FieldStorage<Value>
 
@@ -67,7 +69,7 @@ extension ResponseDocument {
     ///   - whenNil: The meaning of nil, if the property is optional.
     ///   - schema: A schema to use instead of the one for the property's type. It is made nullable if needed.
     ///   - write: A writer to use instead of the value's own.
-    public init(
+    @inline(never) public init(
         _ name: String, _ description: String? = nil, whenNil: NilMeaning = .null,
         schema: @autoclosure @escaping @Sendable () -> JSONValue? = nil,
         write: (@Sendable (Value, inout JSONWriter) -> Void)? = nil
@@ -77,11 +79,11 @@ extension ResponseDocument {
     }
 
     public var wrappedValue: Value {
-        get {
+        @inline(never) get {
             guard let value = storage.value else { preconditionFailure("field \(name) was not assigned") }
             return value
         }
-        set {
+        @inline(never) set {
             if !isKnownUniquelyReferenced(&storage) { storage = FieldStorage(storage.declaration) }
             storage.value = newValue
         }

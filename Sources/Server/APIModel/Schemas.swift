@@ -2,12 +2,13 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Building blocks for the JSON Schemas of the OpenAPI document.
+/// Building blocks for the JSON Schemas of the OpenAPI document. The functions are not inlined, because their
+/// hundreds of calls run only once, and inlining them would slow the build.
 ///
 /// Size: a namespace without state. A request's schema is declared next to its route, and the schema of a hand-written
 /// response next to its writer, so that they change together.
 package enum Schemas {
-    package static func reference(_ name: String) -> JSONValue { ["$ref": .string("#/components/schemas/\(name)")] }
+    @inline(never) package static func reference(_ name: String) -> JSONValue { ["$ref": .string("#/components/schemas/\(name)")] }
 
     package static let string: JSONValue = ["type": "string"]
     package static let boolean: JSONValue = ["type": "boolean"]
@@ -38,13 +39,13 @@ package enum Schemas {
     package static let statusCounts = object(.init(uniqueKeysWithValues: TaskStatus.allCases.map { ($0.name, count) }))
     package static let scope = stringEnum(TokenScopes.all.names)
 
-    package static func stringEnum(_ words: [String]) -> JSONValue {
+    @inline(never) package static func stringEnum(_ words: [String]) -> JSONValue {
         ["type": "string", "enum": .array(words.map { .string($0) })]
     }
 
-    package static func array(_ items: JSONValue) -> JSONValue { ["type": "array", "items": items] }
+    @inline(never) package static func array(_ items: JSONValue) -> JSONValue { ["type": "array", "items": items] }
 
-    package static func nullable(_ schema: JSONValue) -> JSONValue {
+    @inline(never) package static func nullable(_ schema: JSONValue) -> JSONValue {
         guard case .object(var members) = schema, let type = members["type"] else {
             return ["anyOf": [schema, ["type": "null"]]]
         }
@@ -53,12 +54,12 @@ package enum Schemas {
         return .object(members)
     }
 
-    package static func described(_ schema: JSONValue, _ description: String) -> JSONValue {
+    @inline(never) package static func described(_ schema: JSONValue, _ description: String) -> JSONValue {
         schema.with("description", .string(description))
     }
 
     /// Returns the schema of an object whose properties are all required, except for those in `optional`.
-    package static func object(_ properties: [String: JSONValue], optional: Set<String> = []) -> JSONValue {
+    @inline(never) package static func object(_ properties: [String: JSONValue], optional: Set<String> = []) -> JSONValue {
         let required = properties.keys.filter { !optional.contains($0) }.sorted()
         return [
             "type": "object", "properties": .object(properties), "required": .array(required.map { .string($0) }),

@@ -1,6 +1,6 @@
 public import ApusPrimitives
-import ApusTaskLedger
-import ApusViews
+package import ApusTaskLedger
+package import ApusViews
 
 /// A task submission, as sent by clients and as shown in a schedule. Nil fields take the server's defaults.
 public struct SubmissionDocument: Hashable, Sendable, Decodable {
@@ -44,7 +44,7 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
     }
 
     /// Creates the document for a schedule's task. Fields that the task inherits from its queue at each firing are nil.
-    init(_ spec: TaskSpec, inherited: ScheduleSettings.Inherited) {
+    package init(_ spec: TaskSpec, inherited: ScheduleSettings.Inherited) {
         self.init(taskType: spec.type, payload: RawJSON(spec.payload))
         priority = Int(spec.priority.rawValue)
         queue = spec.queue
@@ -68,7 +68,7 @@ extension SubmissionDocument: JSONWritable {
     ///
     /// - Parameter withNulls: Whether to write nil fields as `null`. A nil `delay` is always omitted, because a
     ///   schedule's task cannot have a delay.
-    func write(to json: inout JSONWriter, withNulls: Bool) {
+    package func write(to json: inout JSONWriter, withNulls: Bool) {
         json.writeObject(CodingKeys.self) { object in
             func put(_ key: CodingKeys, _ value: (some JSONWritable)?) {
                 if withNulls || value != nil { object.put(key, value) }

@@ -312,7 +312,7 @@ extension TaskDocument.Progress: JSONWritable {
 extension TaskDocument.Retry: JSONWritable {
     private enum CodingKeys: String, CodingKey { case backoff, base, max, jitter }
 
-    init(_ policy: RetryPolicy) {
+    package init(_ policy: RetryPolicy) {
         backoff = policy.backoff.name
         base = Double(policy.base) / 1000
         max = Double(policy.maximum) / 1000
@@ -468,14 +468,14 @@ extension Schemas {
     private static let anyJSON: JSONValue = [:]
 
     /// The schemas of the submitted fields that both task and schedule responses include.
-    static let echoedFields: [String: JSONValue] = [
+    package static let echoedFields: [String: JSONValue] = [
         "task_type": string, "queue": string, "priority": count, "max_retries": count, "retry": retryPolicy,
         "timeout": number, "delivery": stringEnum(TaskSpec.Delivery.allCases.map(\.name)), "result_ttl": number,
         "metadata": ["type": "object", "additionalProperties": string], "fairness_key": nullable(string),
         "submitted_by": nullable(string),
     ]
 
-    static let retryPolicy = object(["backoff": string, "base": number, "max": number, "jitter": number])
+    package static let retryPolicy = object(["backoff": string, "base": number, "max": number, "jitter": number])
 
     static let parent = object(
         [

@@ -1,5 +1,6 @@
 import Apus
 import ApusAPIModel
+import ApusAPIReports
 import Foundation
 import Synchronization
 import Testing

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPrimitives
 
 /// A response that contains users' JSON, such as payloads and results.

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPrimitives
 import ArgumentParser
 import Foundation

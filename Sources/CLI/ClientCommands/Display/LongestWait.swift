@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 
 /// The ready task of a cluster that has been waiting the longest.
 struct LongestWait: Equatable {

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger

@@ -1,3 +1,4 @@
+public import ApusAPIModel
 import ApusPrimitives
 
 /// The per-type statistics that clients decode from the response of `GET /api/task-types`.

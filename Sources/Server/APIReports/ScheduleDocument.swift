@@ -1,3 +1,4 @@
+public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger

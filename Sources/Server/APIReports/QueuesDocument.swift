@@ -1,3 +1,4 @@
+public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
