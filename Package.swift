@@ -104,7 +104,7 @@ let package = Package(
 
         target("Server/TaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
         target(
-            "Server/Service", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", logging],
+            "Server/Service", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", logging],
             settings: singleObject),
         target(
             "Server/Node", module: "ApusNodeCore",
@@ -154,7 +154,10 @@ let package = Package(
             settings: singleObject),
         target(
             "Server/APIReports",
-            ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService", "ApusAPIModel", logging],
+            [
+                "ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", "ApusService",
+                "ApusAPIModel", logging,
+            ],
             settings: unoptimized),
         target(
             "Server/HTTPAPI",
@@ -218,7 +221,7 @@ let package = Package(
             "HTTPAPITests",
             [
                 "ApusPrimitives", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusAPIReports", "ApusHTTPAPI", "ApusHistory",
+                "ApusAPIModel", "ApusAPIReports", "ApusHTTPAPI", "ApusHistory", "ApusWire",
                 httpTypes,
                 logging, "ApusMutator",
             ], exclude: ["Golden", "Released"]),

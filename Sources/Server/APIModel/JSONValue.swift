@@ -65,7 +65,7 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     public init(stringLiteral value: String) { self = .string(value) }
     public init(integerLiteral value: Int64) { self = .integer(value) }
     public init(booleanLiteral value: Bool) { self = .bool(value) }
-    
+
     // The collection literals are not inlined, because the schemas have hundreds of them, which would slow the build.
     @inline(never) public init(arrayLiteral elements: JSONValue...) { self = .array(elements) }
 

@@ -8,7 +8,9 @@ import ApusViews
 /// Size: a namespace without state. A request's schema is declared next to its route, and the schema of a hand-written
 /// response next to its writer, so that they change together.
 package enum Schemas {
-    @inline(never) package static func reference(_ name: String) -> JSONValue { ["$ref": .string("#/components/schemas/\(name)")] }
+    @inline(never) package static func reference(_ name: String) -> JSONValue {
+        ["$ref": .string("#/components/schemas/\(name)")]
+    }
 
     package static let string: JSONValue = ["type": "string"]
     package static let boolean: JSONValue = ["type": "boolean"]
@@ -59,7 +61,9 @@ package enum Schemas {
     }
 
     /// Returns the schema of an object whose properties are all required, except for those in `optional`.
-    @inline(never) package static func object(_ properties: [String: JSONValue], optional: Set<String> = []) -> JSONValue {
+    @inline(never) package static func object(_ properties: [String: JSONValue], optional: Set<String> = [])
+        -> JSONValue
+    {
         let required = properties.keys.filter { !optional.contains($0) }.sorted()
         return [
             "type": "object", "properties": .object(properties), "required": .array(required.map { .string($0) }),

@@ -1,6 +1,7 @@
 public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
+import ApusWire
 
 /// The response body of `POST /api/dead-letters/retry` and `POST /api/dead-letters/purge`.
 public struct DeadLetterChangeDocument: ResponseDocument {

@@ -1,6 +1,7 @@
 public import ApusAPIModel
 public import ApusPrimitives
 import ApusService
+import ApusWire
 
 /// One member in the response of `GET /api/cluster`.
 ///

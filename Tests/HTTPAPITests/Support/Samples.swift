@@ -1,6 +1,7 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusWire
 
 /// Sample values of the service's model types, with their optional fields set.
 enum Samples {

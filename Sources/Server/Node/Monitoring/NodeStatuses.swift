@@ -2,6 +2,7 @@ import ApusMembership
 import ApusPrimitives
 import ApusService
 import ApusViews
+import ApusWire
 
 /// The statuses that all nodes returned for one request (`ClusterFanOut.collectStatuses`), with this node's view and
 /// gossip records at that time.

@@ -1,6 +1,7 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
+public import ApusWire
 
 /// The execution slots of one node.
 public struct NodeSlots: Sendable, Hashable {

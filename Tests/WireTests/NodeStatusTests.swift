@@ -1,4 +1,4 @@
-import ApusPrimitives
+import ApusWire
 import Testing
 
 @Suite struct NodeStatusTests {
