@@ -65,6 +65,37 @@ extension ProcessTests {
             #expect(isFound)
         }
 
+        /// A renamed or deleted type, function or file must not remain in the pages that guide contributors.
+        @Test(arguments: ["CodeTour", "Protocol", "Development"]) func namedCodeExists(_ page: String) throws {
+            let text = try prose(of: Manual.project.appending(path: "Sources/Apus/Documentation.docc/\(page).md"))
+            let names = text.matches(of: /`([A-Z]+[a-z][\w+.]*)`/).map { String($0.output.1) }
+            #expect(names.count > 20)
+            let known = try Self.namesInSource.get()
+            for name in names where !known.contains(name) {
+                let missing = name.split(separator: ".").filter { !known.contains(String($0)) }
+                #expect(missing.isEmpty && !name.hasSuffix(".swift"), "\(page).md names \(name)")
+            }
+        }
+
+        /// The names of all files and directories, and the name in every Swift declaration.
+        private static let namesInSource = Result {
+            let declaration = try NSRegularExpression(
+                pattern: #"\b(?:struct|class|actor|enum|protocol|func|let|var|case) (\w+)"#)
+            var names: Set<String> = ["Package.swift", "ApusNodeCore"]
+            for directory in ["Sources", "Tests"] {
+                names.insert(directory)
+                for path in try FileManager.default.subpathsOfDirectory(atPath: Manual.project.path + "/\(directory)") {
+                    names.insert(URL(filePath: path).lastPathComponent)
+                    guard path.hasSuffix(".swift") || path.hasSuffix(".patch") else { continue }
+                    let text = try Manual.text(of: "\(directory)/\(path)")
+                    let units = NSString(string: text)
+                    let matches = declaration.matches(in: text, range: NSRange(location: 0, length: units.length))
+                    names.formUnion(matches.map { units.substring(with: $0.range(at: 1)) })
+                }
+            }
+            return names
+        }
+
         /// Returns the page without its code blocks, in which comments would look like headings.
         private func prose(of page: URL) throws -> String {
             let parts = try String(contentsOf: page, encoding: .utf8).components(separatedBy: "\n```")
