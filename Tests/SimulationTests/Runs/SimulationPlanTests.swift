@@ -81,10 +81,10 @@ struct SimulationPlanTests {
     }
 
     @Test(arguments: [
-        ("nodes", "\"nodes\": write name=value"), ("ndoes=3", "there is no option \"ndoes\": is nodes meant?"),
-        ("sync=sometimes", "sync cannot be \"sometimes\": it is one of always, interval, never"),
-        ("nodes=900", "nodes cannot be \"900\": it is one of 1...7"),
-        ("faults=3-1", "faults cannot be \"3-1\": write numbers, such as 1,4-7 or 120000"),
+        ("nodes", "\"nodes\": expected name=value"), ("ndoes=3", "unknown option \"ndoes\"; did you mean nodes?"),
+        ("sync=sometimes", "invalid value \"sometimes\" for sync: expected one of always, interval, never"),
+        ("nodes=900", "invalid value \"900\" for nodes: expected one of 1...7"),
+        ("faults=3-1", "invalid value \"3-1\" for faults: expected numbers, such as 1,4-7 or 120000"),
     ])
     func invalidArgumentsAreExplained(argument: String, explanation: String) {
         let error = #expect(throws: PlanSettings.ParseError.self) { try PlanSettings([argument]) }

@@ -13,7 +13,7 @@ struct SimulationRunTests {
     @Test(arguments: TestScale.sample([1, 2, 3] as [UInt64], every: 3))
     func shortRunPassesAndIsDeterministic(seed: UInt64) throws {
         // Delayed tasks are disabled because such a short run would end before they are due.
-        let settings = ["seconds=60", "nodes=3", "load=60", "intensity=100", "brief=40", "delayed=0"]
+        let settings = ["seconds=60", "nodes=3", "load=60", "intensity=100", "quick=40", "delayed=0"]
         let first = try Self.run(seed: seed, settings)
         #expect(
             first.failure == nil, "seed \(seed): \(first.failure.map { "\($0)" } ?? "")\n\(first.lastEvents.suffix(40))"
@@ -49,10 +49,10 @@ struct SimulationRunTests {
         .map { "\($0.name)=\($0.name == "disk-loss" ? 10 : 0)" }
         let report = try Self.run(
             seed: 5,
-            diskLossOnly + ["seconds=60", "nodes=3", "copies=2", "intensity=200", "beyond=0", "load=60", "brief=40"])
+            diskLossOnly + ["seconds=60", "nodes=3", "copies=2", "intensity=200", "data-loss=0", "load=60", "quick=40"])
         #expect(report.failure == nil, "\(report.failure.map { "\($0)" } ?? "")")
         #expect(report.faults["disk-loss"] ?? 0 > 0)
-        #expect(report.counts["lines of the register"] ?? 0 > 0 && report.counts["completed in the history"] ?? 0 > 0)
+        #expect(report.counts["archive records"] ?? 0 > 0 && report.counts["completions in history"] ?? 0 > 0)
     }
 
     /// With one copy of each task, no disk can be lost safely, so the simulator skips every disk loss.
@@ -63,7 +63,7 @@ struct SimulationRunTests {
         .map { "\($0.name)=\($0.name == "disk-loss" ? 10 : 0)" }
         let report = try Self.run(
             seed: 5,
-            diskLossOnly + ["seconds=60", "nodes=3", "copies=1", "intensity=200", "beyond=0", "load=60", "brief=40"])
+            diskLossOnly + ["seconds=60", "nodes=3", "copies=1", "intensity=200", "data-loss=0", "load=60", "quick=40"])
         #expect(report.failure == nil, "\(report.failure.map { "\($0)" } ?? "")")
         #expect(report.faults["disk-loss"] ?? 0 > 0)
         #expect(report.spared["disk-loss"] == report.faults["disk-loss"])

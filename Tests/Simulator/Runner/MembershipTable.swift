@@ -15,7 +15,7 @@ struct MembershipTable {
         }
         Swift.print("")
         Swift.print(
-            "members  all know of a kill: median, worst   of a pulled cable: median, worst   per member and second")
+            "members  kill detected by all: median, worst partition detected: median, worst  per member and second")
         for size in [10, 100, 1000] {
             let kills = measureCrashes(size, .killed)
             let cables = measureCrashes(size, .unplugged)

@@ -4,13 +4,13 @@ import Foundation
 /// Formats the simulator's output.
 enum ReportFormatter {
     static var optionsTable: String {
-        var lines = ["name             drawn (weight)                          meaning"]
+        var lines = ["name                 values (weight)                         description"]
         for option in PlanOption.all {
             let values = option.values.map { value, weight in
                 option.values.count == 1 ? option.formatValue(value) : "\(option.formatValue(value)) (\(weight))"
             }
             lines.append(
-                pad(option.name, 16) + " " + pad(values.joined(separator: " "), 39) + " " + option.meaning)
+                pad(option.name, 20) + " " + pad(values.joined(separator: " "), 39) + " " + option.meaning)
         }
         return lines.joined(separator: "\n")
     }
@@ -25,14 +25,14 @@ enum ReportFormatter {
         ]
         lines += report.plan
         if !report.lastEvents.isEmpty {
-            lines.append("the last events:")
+            lines.append("last events:")
             lines += report.lastEvents.suffix(60).map { "  " + $0 }
         }
         let bug = request.bug.map { " (with the planted bug \($0))" } ?? ""
-        lines.append("again\(bug):  scripts/simulate --seed \(request.seed) \(request.settings.joined(separator: " "))")
+        lines.append("reproduce\(bug): scripts/simulate --seed \(request.seed) \(request.settings.joined(separator: " "))")
         if request.settings != original.settings {
             lines.append(
-                "as it was: scripts/simulate --seed \(original.seed) \(original.settings.joined(separator: " "))")
+                "before minimizing: scripts/simulate --seed \(original.seed) \(original.settings.joined(separator: " "))")
         }
         return lines.joined(separator: "\n") + "\n"
     }

@@ -61,7 +61,7 @@ struct CallbackChecker {
         for (id, payload) in world.observations.callbacks {
             // Dropped: a decoding failure is reported as a violation.
             guard let message = try? JSONDecoder().decode(Message.self, from: Data(payload)) else {
-                return makeViolation("the payload of \(id) is no message")
+                return makeViolation("the payload of \(id) is not a callback message")
             }
             let content = message.message.data
             guard let subject = subject(content.id, records[content.id]) else {
@@ -73,22 +73,22 @@ struct CallbackChecker {
                 {
                     continue
                 }
-                return makeViolation("\(id) tells of \(content.id), which nobody has submitted")
+                return makeViolation("\(id) reports on \(content.id), which was never submitted")
             }
             guard !inspector.isExempt(content.id, since: subject.sentAt) else { continue }
             guard subject.url == message.url else {
-                return makeViolation("\(message.url) is told of \(content.id), which says \(subject.url ?? "nobody")")
+                return makeViolation("\(message.url) received the callback of \(content.id), whose callback URL is \(subject.url ?? "not set")")
             }
             let run = TaskRun(task: content.id, run: content.run)
             if let before = reported[run], before.id != id || before.status != content.status {
                 return makeViolation(
-                    "run \(content.run) of \(content.id) is told as \(content.status) by \(id), and as \(before.status) by "
+                    "run \(content.run) of \(content.id) was reported as \(content.status) by \(id), but as \(before.status) by "
                         + "\(before.id)")
             }
             reported[run] = (id, content.status)
             if let reportedStatus = subject.reportedStatus(content.run), reportedStatus != content.status {
                 return makeViolation(
-                    "\(id) tells that \(content.id) is \(content.status); clients were told \(reportedStatus)")
+                    "\(id) reports that \(content.id) is \(content.status), but clients saw \(reportedStatus)")
             }
         }
         let parts = records.keys.filter { records[$0]?.spec.workflow != nil }.sorted()
@@ -106,11 +106,11 @@ struct CallbackChecker {
                 isThere || submissions.isBulkPurgeRequested(TaskSpec.deliveryQueue)
                     || hasRedisLostData && responseChecker.isOnlyInRegistry(delivery)
             else {
-                return makeViolation("\(id) is \(outcome), and there is no \(delivery) that tells of it")
+                return makeViolation("\(id) is \(outcome), but its callback task \(delivery) does not exist")
             }
             guard records[delivery]?.status == .completed else { continue }
             guard reported[TaskRun(task: id, run: outcome.run)]?.id == delivery else {
-                return makeViolation("\(delivery) has completed, and has not told of \(id), \(outcome)")
+                return makeViolation("\(delivery) completed without reporting that \(id) is \(outcome)")
             }
         }
         return nil

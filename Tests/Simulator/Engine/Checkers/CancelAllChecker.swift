@@ -27,7 +27,7 @@ struct CancelAllChecker {
             guard let remaining = open?.first(where: { !isExempt($0.id) }) else { continue }
             return Violation(
                 .changeLost,
-                "\(remaining.id) is \(remaining.status.name) at node \(node.index), though all tasks of the customer \(customer) "
+                "\(remaining.id) is \(remaining.status.name) at node \(node.index), although all tasks of customer \(customer) "
                     + "were cancelled", at: world.now)
         }
         return nil

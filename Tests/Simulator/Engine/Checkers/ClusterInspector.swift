@@ -76,7 +76,7 @@ final class ClusterInspector: @unchecked Sendable {
                     members, by: observer.id, start: node.startCount, at: node.index)
             else { continue }
             return Violation(
-                .memberResurrected, "\(resurrected) lives for node \(node.index), which held it dead or gone",
+                .memberResurrected, "\(resurrected) is alive on node \(node.index), which had marked it dead or departed",
                 at: world.now)
         }
         for node in world.nodes {
@@ -97,7 +97,7 @@ final class ClusterInspector: @unchecked Sendable {
     func checkDerivedState() -> Violation? {
         for node in world.nodes {
             guard let fault = StepMeter.withoutCounting({ node.inspect(\.derivedFault) ?? nil }) else { continue }
-            return Violation(.falseDerivedState, "at node \(node.index) \(fault)", at: world.now)
+            return Violation(.falseDerivedState, "node \(node.index): \(fault)", at: world.now)
         }
         return nil
     }
@@ -150,7 +150,7 @@ final class ClusterInspector: @unchecked Sendable {
             served.copy.state.keys.cost > limit * max(1, keyOwnerCount(in: view))
         {
             return Violation(
-                .unbounded, "the keys of \(id) at node \(node) take \(served.copy.state.keys.cost) bytes", at: world.now
+                .unbounded, "the keys of \(id) at node \(node) use \(served.copy.state.keys.cost) bytes", at: world.now
             )
         }
         let limit = world.settings.retention.cachedOutcomes
@@ -158,7 +158,7 @@ final class ClusterInspector: @unchecked Sendable {
         else { return nil }
         return Violation(
             .unbounded,
-            "\(id) at node \(node) keeps \(served.evictableCount) outcomes that Redis has, and that may be forgotten",
+            "\(id) at node \(node) retains \(served.evictableCount) evictable outcomes that are already in Redis",
             at: world.now)
     }
 
@@ -182,7 +182,7 @@ final class ClusterInspector: @unchecked Sendable {
             guard copy.recentEntries.count <= Limits.uncommittedEntries + Limits.recentEntries + 2 * Limits.batchTasks
             else {
                 return Violation(
-                    .unbounded, "the copy of \(copy.id) at node \(node) keeps \(copy.recentEntries.count) entries",
+                    .unbounded, "the replica of \(copy.id) at node \(node) retains \(copy.recentEntries.count) entries",
                     at: world.now)
             }
         }
@@ -207,7 +207,7 @@ final class ClusterInspector: @unchecked Sendable {
         guard let place = history.firstExtendedEntry, featureLevel < Limits.waitsFeatureLevel,
             !world.nodes.indices.contains(where: { groundTruth.mayExitOnDiskFault($0, since: .zero) })
         else { return nil }
-        return (.unreadable, "\(id) has committed \(place), and no view has raised the vocabulary")
+        return (.unreadable, "\(id) committed \(place) before any view raised the feature level")
     }
 
     private var appliedExemptions: [LedgerID: Instant] = [:]
@@ -235,8 +235,8 @@ final class ClusterInspector: @unchecked Sendable {
             else { return nil }
             return Violation(
                 .replicaIncomplete,
-                "\(copy.id) is committed up to \(history.last), and node \(node), which view \(groundTruth.view?.number ?? 0) "
-                    + "lists, has it up to \(copy.last)", at: world.now)
+                "\(copy.id) is committed up to \(history.last), but node \(node), which view \(groundTruth.view?.number ?? 0) "
+                    + "lists as a replica, has entries only up to \(copy.last)", at: world.now)
         }
     }
 
@@ -254,7 +254,7 @@ final class ClusterInspector: @unchecked Sendable {
             if let violation { return violation }
             // Other ledgers adopt the remaining tasks of a ledger whose replicas were destroyed.
             if let other = ledgerOfTask[id], other != copy.id, groundTruth.exemptLedgers[other] == nil {
-                return Violation(.resurrected, "\(id) is in \(other) and in \(copy.id)", at: world.now)
+                return Violation(.resurrected, "\(id) is in both \(other) and \(copy.id)", at: world.now)
             }
             ledgerOfTask[id] = copy.id
         }

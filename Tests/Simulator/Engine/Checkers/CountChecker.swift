@@ -20,7 +20,7 @@ struct CountChecker {
             return nil
         }
         return
-            "has forgotten \(copy.state.evictions.counts.values) of \(copy.id) at \(place), and its primary \(counts.values)"
+            "has the evicted counts \(copy.state.evictions.counts.values) for \(copy.id) at \(place), but its primary has \(counts.values)"
     }
 
     static func countMismatch(in report: ClusterReport) -> String? {
@@ -32,7 +32,7 @@ struct CountChecker {
                 }
                 let explained = rows.filter { $0.queue == queue.name }.reduce(0) { $0 + $1.count }
                 guard waiting != explained else { continue }
-                return "\(waiting) tasks wait in \(queue.name) at \(status.node.name), and \(explained) have a reason"
+                return "reports \(waiting) waiting tasks in \(queue.name) at \(status.node.name), but a wait reason for \(explained)"
             }
         }
         return nil

@@ -44,12 +44,12 @@ struct EarlierStateChecker {
         case .success(.notAccepted(let at)):
             if timestamp >= at { return "was accepted later, at \(at.milliseconds)" }
             guard let accepted = known.acceptedAt, accepted < certainlyBefore else { return nil }
-            return "was not accepted yet; its client was told at \(accepted)"
+            return "was not yet accepted, but its client received the acknowledgment at \(accepted)"
         case .success(.notRetained(let since)):
-            return timestamp < since ? nil : "is not kept before \(since.milliseconds)"
+            return timestamp < since ? nil : "has no history before \(since.milliseconds)"
         case .success(.found(let state)):
-            if known.sentAt > certainlyAfter { return "was there; it was sent at \(known.sentAt)" }
-            if state.run > 1, !mayBeRetried { return "was in run \(state.run), and nobody has asked for that" }
+            if known.sentAt > certainlyAfter { return "existed, but it was sent at \(known.sentAt)" }
+            if state.run > 1, !mayBeRetried { return "was in run \(state.run), but no retry was requested" }
             return outcomeProblem(state) ?? priorityProblem(state) ?? attemptProblem(state)
         case .failure: return nil
         }
@@ -61,23 +61,23 @@ struct EarlierStateChecker {
             let isBefore = timestamp.milliseconds < end
             let hasEnded =
                 timestamp.milliseconds >= end + 2 * groundTruth.clockError.milliseconds && !wasRecordedLate(run)
-            if state.run < run, hasEnded { return "was in run \(state.run); a later one was told to be \(reported)" }
-            if state.run > run, isBefore { return "was in run \(state.run); an earlier one was told to be \(reported)" }
+            if state.run < run, hasEnded { return "was in run \(state.run), but a later run was reported as \(reported)" }
+            if state.run > run, isBefore { return "was in run \(state.run), but an earlier run was reported as \(reported)" }
             guard state.run == run else { continue }
             if hasEnded {
                 let isSame =
                     state.status == reported.status && state.finishedAt?.milliseconds == end
                     && (reported.status == .completed || state.failure?.type == reported.failure)
-                if !isSame { return "was \(describe(state)); it was told to be \(reported)" }
+                if !isSame { return "was \(describe(state)), but it was reported as \(reported)" }
             } else if isBefore, state.status.isFinal {
-                return "was \(describe(state)) already; it was told to be \(reported)"
+                return "was already \(describe(state)), but it was reported as \(reported)"
             }
         }
         let runs = world.observations.runs(of: id).filter { $0.token.run == state.run }
         if state.status == .completed,
             !runs.contains(where: { $0.end == .completed && ($0.ended ?? .distantFuture) < certainlyAfter })
         {
-            return "had completed; no handler had"
+            return "had completed, but no handler had completed it"
         }
         return nil
     }
@@ -95,10 +95,10 @@ struct EarlierStateChecker {
         let priority = state.spec.priority
         if known.firstChangeRequestedAt.map({ $0 > certainlyAfter }) ?? true, priority != known.task.spec.priority {
             return
-                "had the priority \(priority.rawValue), and not yet another one than \(known.task.spec.priority.rawValue)"
+                "had priority \(priority.rawValue) before any change from \(known.task.spec.priority.rawValue)"
         }
         if let (value, at) = known.priority, at < certainlyBefore, priority != value {
-            return "had the priority \(priority.rawValue); it was told to have \(value.rawValue)"
+            return "had priority \(priority.rawValue), but a change to \(value.rawValue) was acknowledged"
         }
         return nil
     }
@@ -116,14 +116,14 @@ struct EarlierStateChecker {
         // started.
         let isForWorkers = known.task.spec.type == SimulatedWorkers.taskType
         guard isForWorkers || (least...max(least, most + (isBeginning ? 1 : 0))).contains(state.attempt) else {
-            return "was \(describe(state)) and had begun \(state.attempt) attempts; \(least) to \(most) were seen"
+            return "was \(describe(state)) with \(state.attempt) attempts started, but \(least) to \(most) were observed"
         }
         let present = runs.first {
             $0.began + Self.lag < certainlyBefore && ($0.ended ?? world.now) > certainlyAfter && !mayHaveTimedOut($0)
         }
         let isElsewhere = present.map { $0.worker == nil && state.worker != world.nodes[$0.node].name } ?? false
         if let present, state.status != .processing || isElsewhere {
-            return "was \(describe(state)); node \(present.node) ran it from \(present.began) on"
+            return "was \(describe(state)), but node \(present.node) had been running it since \(present.began)"
         }
         return nil
     }
@@ -136,6 +136,6 @@ struct EarlierStateChecker {
     private func describe(_ state: TaskSnapshot) -> String {
         "\(state.status.name) in run \(state.run)"
             + (state.finishedAt.map { ", ended at \($0.milliseconds)" } ?? "")
-            + (state.failure.map { ", by \($0.type)" } ?? "") + (state.worker.map { ", at \($0)" } ?? "")
+            + (state.failure.map { ", with failure \($0.type)" } ?? "") + (state.worker.map { ", on \($0)" } ?? "")
     }
 }

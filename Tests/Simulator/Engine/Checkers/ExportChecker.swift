@@ -52,7 +52,7 @@ final class ExportChecker: @unchecked Sendable {
                 if let openWorkflow { formatError = "the workflow \(openWorkflow) is not closed" }
                 openWorkflow = id
             case "workflow_end":
-                if openWorkflow != id { formatError = "the workflow \(id) is closed, and was not opened" }
+                if openWorkflow != id { formatError = "the workflow \(id) is closed but was never opened" }
                 openWorkflow = nil
             default: break
             }
@@ -70,7 +70,7 @@ final class ExportChecker: @unchecked Sendable {
             let newest = views.max(by: { $0.number < $1.number }), newest.number < Limits.minimumForcedLead,
             views.allSatisfy({ $0.cluster == newest.cluster })
         else { return nil }
-        if let formatError { return Violation(.notExported, "in a backup \(formatError)", at: world.now) }
+        if let formatError { return Violation(.notExported, "malformed backup: \(formatError)", at: world.now) }
         // Skip deposed primaries, which may hold tasks that their successors have evicted.
         for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: began) {
             for served in node.inspect({ $0.servedLedgers }) ?? []
@@ -81,8 +81,8 @@ final class ExportChecker: @unchecked Sendable {
                 }
                 return Violation(
                     .notExported,
-                    "\(missing.id) is \(missing.status.name) in \(served.copy.id) at node \(node.index), and is not among the "
-                        + "\(exported.count) tasks of a backup that began at \(began)", at: world.now)
+                    "\(missing.id) is \(missing.status.name) in \(served.copy.id) at node \(node.index), but is missing from the "
+                        + "\(exported.count) tasks of a backup that started at \(began)", at: world.now)
             }
         }
         return nil

@@ -28,13 +28,13 @@ struct FinalChecker {
             guard let identity else { continue }
             living.insert(identity)
             guard installed == view else {
-                return "node \(node.index) is in view \(installed?.number ?? 0), and there is a view \(view.number)"
+                return "node \(node.index) is in view \(installed?.number ?? 0), but the latest view is \(view.number)"
             }
-            guard isConfirmed else { return "node \(node.index) does not know that its view \(view.number) is current" }
+            guard isConfirmed else { return "node \(node.index) has not confirmed that its view \(view.number) is current" }
         }
         let members = Set(view.members.map(\.id))
         guard members == living else {
-            return "view \(view.number) has the members \(view.members.map(\.id)), and \(living.sorted()) live"
+            return "view \(view.number) has the members \(view.members.map(\.id)), but the live nodes are \(living.sorted())"
         }
         for ledger in view.ledgers
         where groundTruth.exemptLedgers[ledger.id] == nil || ledger.replicas.contains(where: isMember) {
@@ -65,7 +65,7 @@ struct FinalChecker {
         let wanted = min(Int(view.settings.copies), view.members.count)
         // A drained ledger is about to be deleted, so it needs no more replicas.
         guard ledger.replicas.count >= wanted || served.copy.state.tasks.isEmpty else {
-            return "\(ledger.id) has \(ledger.replicas.count) copies of \(wanted)"
+            return "\(ledger.id) has \(ledger.replicas.count) of \(wanted) replicas"
         }
         return nil
     }
@@ -82,8 +82,8 @@ struct FinalChecker {
                 } ?? nil
             guard let (ledger, count, task) = open else { continue }
             let cause = node.inspect { $0.waitCause(of: task.id) }.flatMap(\.self)
-            return "\(count) tasks of \(ledger) at node \(node.index) are open: \(task.id) (\(task.spec.type)) is "
-                + "\(task.status.name), \(cause.map { "\($0)" } ?? "for no cause"), "
+            return "\(count) tasks of \(ledger) at node \(node.index) are unfinished: \(task.id) (\(task.spec.type)) is "
+                + "\(task.status.name), \(cause.map { "\($0)" } ?? "no wait reason"), "
                 + "in \(String(describing: groundTruth.view?.settings.queue(task.spec.queue))), "
                 + "attempt \(task.attempts), \(task.interruptions) interruptions, lease \(task.lease.map { "\($0)" } ?? "none"); "
                 + task.transitions(acceptedBy: nil).map { "\($0.kind) \($0.run)/\($0.attempt ?? 0) \($0.at)" }
@@ -121,7 +121,7 @@ struct FinalChecker {
                 !inspector.isKeyExempt(first, since: known.sentAt), records[id] != nil || registry[id] != nil,
                 records[first] != nil || registry[first] != nil
             else { continue }
-            return Violation(.keyTwice, "\(known.serial) is there as \(first) and as \(id)", at: now)
+            return Violation(.keyTwice, "\(known.serial) exists as both \(first) and \(id)", at: now)
         }
         let results = ResultChecker(world: world, groundTruth: groundTruth) { [inspector, submissions] id in
             inspector.isExempt(id, since: submissions[id]?.sentAt)
@@ -146,7 +146,7 @@ struct FinalChecker {
             guard outcome.end == .lost || reported != nil && reported != outcome.end.name else { continue }
             return Violation(
                 .falseParent,
-                "\(record.id) was told that \(parent) is \(outcome.end.name); clients were told \(reported ?? "nothing")",
+                "\(record.id) recorded its dependency \(parent) as \(outcome.end.name), but clients saw \(reported ?? "nothing")",
                 at: world.now)
         }
         return nil
@@ -161,7 +161,7 @@ struct FinalChecker {
                 !inspector.isExempt(id, since: submissions[id]?.sentAt)
             else { continue }
             return Violation(
-                .registryDiffers, "\(id) has ended under \(end), and was in the registry under \(token)", at: world.now)
+                .registryDiffers, "\(id) finished under \(end), but the registry had it under \(token)", at: world.now)
         }
         return nil
     }
@@ -188,24 +188,24 @@ struct FinalChecker {
         if stored?.failure == "result_lost", record.map(isResultLost) ?? false { stored?.failure = nil }
         let recorded = record.flatMap { ReportedOutcome($0) }
         if let stored, let recorded, stored.contradicts(recorded) {
-            return Violation(.registryDiffers, "\(id) is \(recorded), and in the registry \(stored)", at: now)
+            return Violation(.registryDiffers, "\(id) is \(recorded), but the registry has \(stored)", at: now)
         }
         if let recorded, stored.map({ $0.run < recorded.run }) ?? true, world.redis?.evicted.contains(id) == false,
             hasEndedLongAgo(id)
         {
-            return Violation(.notArchived, "\(id) has ended, and the registry does not know", at: now)
+            return Violation(.notArchived, "\(id) has finished, but its outcome is not in the registry", at: now)
         }
         guard let outcome = recorded ?? stored else {
             guard known.acceptedAt != nil else { return nil }
             if responseChecker.mayBePurged(id) || responseChecker.mayBeLostWithRegistry(id) { return nil }
-            return Violation(.lost, "\(id) (\(known.serial)) was accepted, and is nowhere", at: now)
+            return Violation(.lost, "\(id) (\(known.serial)) was accepted, but no longer exists", at: now)
         }
         // The registry keeps the outcome of an earlier run when a later run is purged.
         if let reported = known.runReportedAt, outcome.run < known.run,
             recorded != nil || !responseChecker.mayBePurged(id)
         {
             return Violation(
-                .changeLost, "\(id) is \(outcome), and was told to be in run \(known.run) at \(reported)", at: now)
+                .changeLost, "\(id) is \(outcome), but was reported to be in run \(known.run) at \(reported)", at: now)
         }
         if let violation = submissions.checkReportedOutcome(id, outcome, at: now)
             ?? responseChecker.checkOutcomeIsPossible(id, outcome)
@@ -216,7 +216,7 @@ struct FinalChecker {
         if let record, record.status == .completed, let token = record.finalToken,
             !world.observations.runs(of: id).contains(where: { $0.token == token && $0.end == .completed })
         {
-            return Violation(.impossibleOutcome, "\(id) is completed by \(token), which completed nothing", at: now)
+            return Violation(.impossibleOutcome, "\(id) was completed under \(token), but no handler completed under that token", at: now)
         }
         return nil
     }

@@ -26,15 +26,15 @@ import ApusViews
 final class HandlerRunChecker: @unchecked Sendable {
     enum DuplicateCause: String, CaseIterable {
         /// The earlier attempt was cancelled, or its process exited.
-        case interrupted = "cut off"
+        case interrupted = "interrupted"
         /// A fault affected the earlier attempt's node or its links.
-        case fault = "trouble"
+        case fault
         /// A view removed the earlier attempt's node although the node had no fault.
-        case suspicion = "wrong suspicion"
+        case suspicion = "false suspicion"
         /// The network loses packets even without a fault, or is so slow that a worker's lease expires.
-        case unreliableNetwork = "noise"
+        case unreliableNetwork = "unreliable network"
         /// Replicas of the task's ledger were destroyed.
-        case destroyed = "copies destroyed"
+        case destroyed = "replicas destroyed"
     }
 
     private let world: World
@@ -69,8 +69,6 @@ final class HandlerRunChecker: @unchecked Sendable {
     /// The first violation that `handleStart` found. The simulation polls this property, because an observer cannot
     /// stop the run.
     private(set) var firstViolation: Violation?
-    /// A hook for starts that must be checked from outside the node's process.
-    var onStart: (Int) -> Void = { _ in }
 
     init(
         _ plan: SimulationPlan, _ groundTruth: GroundTruth, _ inspector: ClusterInspector, _ submissions: Submissions,
@@ -106,16 +104,16 @@ final class HandlerRunChecker: @unchecked Sendable {
                     SuspectedViolation(earlier: nil, task: run.task, violation: Violation(property, detail, at: now)))
             }
             if let other = earlier.first(where: { $0.token == run.token }) {
-                suspect(.tokenTwice, "\(what) has started at node \(other.node) before")
+                suspect(.tokenTwice, "\(what) already started at node \(other.node)")
             } else if run.worker == nil, plan.checksFence, !groundTruth.mayHaveFalseExitProof,
                 let other = earlier.first(where: { $0.token > run.token })
             {
                 let late = (now - other.began).milliseconds
-                suspect(.lateStart, "\(what) starts \(late) ms after \(other.token) at node \(other.node)")
+                suspect(.lateStart, "\(what) started \(late) ms after \(other.token) at node \(other.node)")
             } else if known?.task.spec.delivery == .atMostOnce,
                 let other = earlier.first(where: { $0.token.run == run.token.run })
             {
-                suspect(.onceTwice, "\(what) has started under \(other.token) at node \(other.node) before")
+                suspect(.onceTwice, "\(what) already started under \(other.token) at node \(other.node)")
             }
             if let problem = checkpointProblem(run, after: earlier) { suspect(.checkpointLost, "\(what) \(problem)") }
             if let known {
@@ -123,7 +121,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                 checkOrderingKey(run, known, what)
             }
             if let known, let reason = blockedReason(known.task.spec.dependencies) {
-                suspect(.startedBlocked, "\(what) starts, and \(reason)")
+                suspect(.startedBlocked, "\(what) started, but only \(reason)")
             }
         }
         if let (reported, at) = known?.reportedOutcomes[run.token.run], !isExempt,
@@ -131,7 +129,7 @@ final class HandlerRunChecker: @unchecked Sendable {
             earlier.allSatisfy({ duplicateCause($0, since: $0.began) == nil })
         {
             return Violation(
-                .causelessDuplicate, "\(what) starts; a client was told before that it is \(reported)", at: now)
+                .causelessDuplicate, "\(what) started after it was reported to a client as \(reported)", at: now)
         }
         // Only attempts of the same run are duplicates, because a new run is requested by a client.
         for other in earlier where other.token.run == run.token.run {
@@ -150,8 +148,8 @@ final class HandlerRunChecker: @unchecked Sendable {
                         earlier: other, task: run.task,
                         violation: Violation(
                             .causelessDuplicate,
-                            "\(what) starts; the attempt \(other.token) at node \(other.node) \(before), and nothing "
-                                + "has happened to it", at: now)))
+                            "\(what) started although attempt \(other.token) at node \(other.node) \(before), and no fault "
+                                + "affected that node", at: now)))
                 continue
             }
             duplicates[cause, default: 0] += 1
@@ -169,7 +167,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         let saved = before.lazy.filter { $0.hasSaved && $0.token.run > cleared }.map { $0.checkpoint + 1 }.max() ?? 0
         let sent = before.lazy.filter(\.hasRequestedSave).map { $0.checkpoint + 1 }.max() ?? 0
         guard !(saved...max(saved, sent)).contains(run.checkpoint) else { return nil }
-        return "begins with the checkpoint \(run.checkpoint); \(saved) was saved, and \(sent) was to be"
+        return "started with checkpoint \(run.checkpoint), but the last saved checkpoint is \(saved) and the last sent is \(sent)"
     }
 
     /// Returns why the observed handler runs show that a dependent task must not start yet, or nil if the task may
@@ -181,7 +179,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                 || world.observations.runs(of: parent).contains { $0.end == .completed }
         }
         guard completed < min(Int(dependencies.needed ?? .max), dependencies.parents.count) else { return nil }
-        return "\(completed) of the \(dependencies.parents.count) tasks that it waits for have completed"
+        return "\(completed) of its \(dependencies.parents.count) dependencies have completed"
     }
 
     /// Checks that tasks with the same ordering key run one at a time. Also checks that a task's first run does not
@@ -197,7 +195,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                         earlier: nil, task: run.task,
                         violation: Violation(
                             .outOfOrder,
-                            "\(what) starts; \(id), which came later under the same key, started at \(begun.began)",
+                            "\(what) started, but \(id), a later task with the same ordering key, started at \(begun.began)",
                             at: world.now)))
                 return
             }
@@ -206,7 +204,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                     SuspectedViolation(
                         earlier: last, task: id,
                         violation: Violation(
-                            .outOfOrder, "\(what) starts; \(id) of the same key runs at node \(last.node)",
+                            .outOfOrder, "\(what) started while \(id), which has the same ordering key, is running at node \(last.node)",
                             at: world.now)))
             }
         }
@@ -225,7 +223,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                     earlier: last, task: id,
                     violation: Violation(
                         .outOfOrder,
-                        "\(run.task) of \(firing.schedule) starts under \(run.token) at node \(run.node); \(id) of it runs "
+                        "\(run.task) of schedule \(firing.schedule) started under \(run.token) at node \(run.node) while \(id) of the same schedule is running "
                             + "at node \(last.node)", at: world.now)))
         }
     }
@@ -279,7 +277,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                 world.now < notBefore - (notBefore - known.sentAt) * 3 / 100 - .milliseconds(50)
             else { return nil }
             return Violation(
-                .tooEarly, "\(run.task) starts at \(world.now); it was changed not to start before \(notBefore)",
+                .tooEarly, "\(run.task) started at \(world.now), although it was rescheduled to \(notBefore)",
                 at: world.now)
         }
         // The delay and the expiry use the same clock and shift together, so a task that expires within its delay never
@@ -287,7 +285,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         if let expiry = known.task.spec.expiry, known.task.spec.delay > expiry {
             return Violation(
                 .tooLate,
-                "\(run.task) starts; it expires after \(expiry) of the \(known.task.spec.delay) ms of its delay",
+                "\(run.task) started, although it expires after \(expiry) ms of its \(known.task.spec.delay) ms delay",
                 at: world.now)
         }
         // A clock jump unavoidably changes the age of the entries that a restarted node reads.
@@ -296,7 +294,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         // Clocks differ by at most 2%.
         guard waited < .milliseconds(Int64(known.task.spec.delay) * 97 / 100 - 50) else { return nil }
         return Violation(
-            .tooEarly, "\(run.task) starts after \(waited.milliseconds) of \(known.task.spec.delay) ms", at: world.now)
+            .tooEarly, "\(run.task) started after \(waited.milliseconds) ms of its \(known.task.spec.delay) ms delay", at: world.now)
     }
 
     /// Checks that the node which has just started a run could have had a permit. Must be called from outside the
@@ -305,7 +303,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         let run = world.observations.runs[index]
         guard let problem = connectivity.fencingReason(for: run.node) else { return nil }
         return Violation(
-            .startedWhileCutOff, "node \(run.node) starts \(run.task) under \(run.token): \(problem)", at: world.now)
+            .startedWhileCutOff, "node \(run.node) started \(run.task) under \(run.token): \(problem)", at: world.now)
     }
 
     /// Checks that no primary of an earlier term may still start the task that has just started. Must be called from
@@ -323,8 +321,8 @@ final class HandlerRunChecker: @unchecked Sendable {
             }
             return Violation(
                 .startedTooSoon,
-                "node \(run.node) starts \(run.task) under \(run.token); node \(other.index) serves \(ledger) in term "
-                    + "\(term), and may start it as well", at: world.now)
+                "node \(run.node) started \(run.task) under \(run.token), but node \(other.index) serves \(ledger) in term "
+                    + "\(term) and may also start it", at: world.now)
         }
         return nil
     }
@@ -347,7 +345,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         else { return nil }
         return Violation(
             .startedWhilePaused,
-            "node \(run.node) starts \(run.task) under \(run.token); its queue \(spec.queue) is paused in the view that the "
+            "node \(run.node) started \(run.task) under \(run.token), but its queue \(spec.queue) is paused in the view that the "
                 + "node has had for \((world.now - since).milliseconds) ms", at: world.now)
     }
 
@@ -382,7 +380,7 @@ final class HandlerRunChecker: @unchecked Sendable {
             guard running > limit else { return nil }
             return Violation(
                 .concurrencyExceeded,
-                "\(running) tasks of the type \(type) that node \(node.index) owns run, of \(limit)",
+                "\(running) tasks of type \(type) that node \(node.index) owns are running, but the limit is \(limit)",
                 at: world.now)
         }
         return nil
@@ -398,7 +396,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         else { return nil }
         return Violation(
             .startUnreported,
-            "\(run.task) has run at node \(run.node) since \(run.began), and has not begun for node \(owner)",
+            "\(run.task) has been running at node \(run.node) since \(run.began), but its owner, node \(owner), has not recorded the start",
             at: world.now)
     }
 
@@ -479,8 +477,8 @@ final class HandlerRunChecker: @unchecked Sendable {
                 }
                 return Violation(
                     .inversion,
-                    "node \(run.node) starts \(run.task) (priority \(record.spec.priority.rawValue)) before \(item.id) "
-                        + "(priority \(other.spec.priority.rawValue)), which is better by "
+                    "node \(run.node) started \(run.task) (priority \(record.spec.priority.rawValue)) before \(item.id) "
+                        + "(priority \(other.spec.priority.rawValue)), which is ahead by "
                         + "\((key - item.key).milliseconds) ms and was ready", at: world.now)
             }
             return nil

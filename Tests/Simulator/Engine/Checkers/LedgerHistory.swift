@@ -68,7 +68,7 @@ struct LedgerHistory {
             if completed >= min(Int(dependencies.needed ?? .max), dependencies.parents.count) { return nil }
             if dependencies.onFailure == .run, openParents.isEmpty { return nil }
             return
-                "\(completed) of its \(dependencies.parents.count) parents are recorded as completed, \(openParents.count) as open"
+                "\(completed) of its \(dependencies.parents.count) dependencies are recorded as completed and \(openParents.count) as unfinished"
         }
     }
 
@@ -153,14 +153,14 @@ struct LedgerHistory {
             let term = entry.position.term
             if term == served.term {
                 if let other = committers[term], other != node {
-                    return (.twoPrimaries, "nodes \(other) and \(node) commit in term \(term) of \(id)")
+                    return (.twoPrimaries, "nodes \(other) and \(node) both committed in term \(term) of \(id)")
                 }
                 committers[term] = node
             }
             if let last = entries.last,
                 entry.position.term < last.place.term || entry.position.sequence != last.place.sequence + 1
             {
-                return (.conflictingCommits, "\(id) goes on with \(entry.position) after \(last.place)")
+                return (.conflictingCommits, "\(id) continues with \(entry.position) after \(last.place)")
             }
             entries.append(Entry(place: entry.position, digest: Self.digest(entry.event)))
             entryCount += 1
@@ -181,7 +181,7 @@ struct LedgerHistory {
             guard theirs.position == mine.place, Self.digest(theirs.event) == mine.digest else {
                 return (
                     .conflictingCommits,
-                    "node \(node) has committed \(theirs.position) in \(id) where \(mine.place) was committed: \(theirs.event)"
+                    "node \(node) committed \(theirs.position) in \(id) where \(mine.place) was already committed: \(theirs.event)"
                 )
             }
         }
@@ -224,7 +224,7 @@ struct LedgerHistory {
         }
         switch entry.event {
         case .accepted(let acceptance):
-            guard !isKnown || preexisting.contains(id) else { return (.resurrected, "\(id) is accepted again") }
+            guard !isKnown || preexisting.contains(id) else { return (.resurrected, "\(id) was accepted twice") }
             history.recordSpec(acceptance.spec)
             history.dependencies = acceptance.spec.dependencies
             history.openParents = acceptance.spec.dependencies.parents
@@ -232,27 +232,27 @@ struct LedgerHistory {
         case .leased(_, let lease):
             // An outcome that existed when the history was reset may never have been committed.
             if history.end?.kind == "earlier" { history.end = nil }
-            guard history.end == nil else { return (.tokenTwice, "\(id) is leased though it has ended") }
+            guard history.end == nil else { return (.tokenTwice, "\(id) was leased after it finished") }
             guard !history.isCancelRequested else {
-                return (.cancelIgnored, "\(id) is leased under \(lease.token) though it was to be cancelled")
+                return (.cancelIgnored, "\(id) was leased under \(lease.token) despite a pending cancellation")
             }
             guard !history.leases.contains(lease.token) else {
-                return (.tokenTwice, "\(lease.token) of \(id) is granted twice")
+                return (.tokenTwice, "\(lease.token) of \(id) was granted twice")
             }
             guard history.leases.allSatisfy({ $0 < lease.token }), lease.token.term == entry.position.term else {
                 return (
                     .tokenTwice,
-                    "\(lease.token) of \(id) is granted in term \(entry.position.term), after \(history.leases)"
+                    "\(lease.token) of \(id) was granted in term \(entry.position.term), after \(history.leases)"
                 )
             }
             guard lease.token.run == history.run else {
-                return (.tokenTwice, "\(lease.token) of \(id) is granted in its run \(history.run)")
+                return (.tokenTwice, "\(lease.token) of \(id) was granted in run \(history.run)")
             }
-            if let reason = history.blockedReason { return (.startedBlocked, "\(id) is leased, and \(reason)") }
+            if let reason = history.blockedReason { return (.startedBlocked, "\(id) was leased, but \(reason)") }
             history.awaited = []
             history.lease = lease.token
             history.leases.append(lease.token)
-        case .restored: return (.resurrected, "\(id) is restored into the cluster that has had it")
+        case .restored: return (.resurrected, "\(id) was restored into the cluster that it came from")
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .callbackCreated, .keysBound:
             break
@@ -260,12 +260,12 @@ struct LedgerHistory {
             guard history.lease == token || isLeaseUnknown(id, history) else {
                 return (
                     .staleFailure,
-                    "\(id) has a checkpoint of \(token), and \(Self.describe(history.lease)) has the lease"
+                    "\(id) saved a checkpoint under \(token), but the current lease is \(Self.describe(history.lease))"
                 )
             }
         case .completed(_, let token, _, _, _):
             guard token.run == history.run || preexisting.contains(id) else {
-                return (.staleFailure, "\(id) is completed by \(token), in its run \(history.run)")
+                return (.staleFailure, "\(id) was completed under \(token) in run \(history.run)")
             }
             return recordEnd(&history, id, token, "completed")
         case .failed(_, let token, _, _, _):
@@ -273,14 +273,14 @@ struct LedgerHistory {
                 history.lease == token || history.end != nil || history.canFailWithoutLease && history.lease == nil
                     || isLeaseUnknown(id, history)
             else {
-                return (.staleFailure, "\(id) is failed by \(token), and \(Self.describe(history.lease)) has the lease")
+                return (.staleFailure, "\(id) failed under \(token), but the current lease is \(Self.describe(history.lease))")
             }
             return recordEnd(&history, id, token, "failed")
         case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _), .suspended(_, let token, _, _, _):
             guard history.lease == token && history.end == nil || isLeaseUnknown(id, history) else {
                 return (
                     .staleFailure,
-                    "\(id): \(entry.event) names \(token), and \(Self.describe(history.lease)) has the lease"
+                    "\(id): \(entry.event) refers to \(token), but the current lease is \(Self.describe(history.lease))"
                 )
             }
             history.lease = nil
@@ -299,11 +299,11 @@ struct LedgerHistory {
         case .changed:
             // If the task existed when the history was reset, its outcome may never have been committed.
             guard history.lease == nil, history.end == nil || preexisting.contains(id) else {
-                return (.impossibleChange, "\(id) is changed, and \(Self.describe(history.lease)) has the lease")
+                return (.impossibleChange, "\(id) was changed while running or finished; the current lease is \(Self.describe(history.lease))")
             }
         case .retried(_, let run, _, _, _):
             guard history.end != nil || history.isWorkflow || preexisting.contains(id), run == history.run + 1 else {
-                return (.impossibleChange, "run \(run) of \(id) begins, after run \(history.run)")
+                return (.impossibleChange, "run \(run) of \(id) started after run \(history.run)")
             }
             if let token = history.end?.token { history.earlierEnds[history.run] = token }
             if history.end?.kind == "completed" { history.undoneRuns += 1 }
@@ -319,12 +319,12 @@ struct LedgerHistory {
         case .acceptedTogether: break
         case .workflowFailing(_, by: let step, _):
             guard !history.isFailing || preexisting.contains(id) else {
-                return (.falseWorkflow, "\(id) is failing by \(step), and was before")
+                return (.falseWorkflow, "\(id) was marked as failing a second time, by \(step)")
             }
             history.isFailing = true
         case .workflowEnded(_, let status, _, _, _):
             if let open = workflowMembers[id]?.open.min(), !preexisting.contains(id) {
-                return (.falseWorkflow, "\(id) is \(status.name), and its task \(open) has not ended")
+                return (.falseWorkflow, "\(id) is \(status.name), but its task \(open) has not finished")
             }
             return recordEnd(&history, id, nil, status.name)
         case .dependencyEnded(_, let parent, let outcome, _):
@@ -337,9 +337,9 @@ struct LedgerHistory {
     /// other callback.
     private mutating func recordCallback(_ id: TaskID) -> (Invariant, String)? {
         guard let history = tasks[id], !preexisting.contains(id) else { return nil }
-        guard history.end != nil else { return (.falseCallback, "\(id) is called back, and has not ended") }
+        guard history.end != nil else { return (.falseCallback, "\(id) has a callback, but has not finished") }
         guard history.calledBackRun < history.run else {
-            return (.falseCallback, "\(id) is called back twice in its run \(history.run)")
+            return (.falseCallback, "\(id) has two callbacks for run \(history.run)")
         }
         tasks[id]?.calledBackRun = history.run
         return nil
@@ -351,10 +351,10 @@ struct LedgerHistory {
     ) -> (Invariant, String)? {
         guard !preexisting.contains(id), history.awaited.remove(parent) == nil else { return nil }
         guard history.dependencies.parents.contains(parent) else {
-            return (.startedBlocked, "\(id) is told of \(parent), for which it does not wait")
+            return (.startedBlocked, "\(id) recorded the outcome of \(parent), which is not one of its dependencies")
         }
         guard history.openParents.contains(parent) else {
-            return (.startedBlocked, "\(id) is told twice of \(parent)")
+            return (.startedBlocked, "\(id) recorded the outcome of \(parent) twice")
         }
         let wasWaiting = history.blockedReason != nil
         history.openParents.removeAll { $0 == parent }
@@ -388,11 +388,11 @@ struct LedgerHistory {
         history.workflow = root
         guard !preexisting.contains(root) else { return nil }
         guard let workflow = tasks[root], workflow.end == nil else {
-            return (.falseWorkflow, "\(id) is added to \(root), which has ended, or is not there")
+            return (.falseWorkflow, "\(id) was added to \(root), which has finished or does not exist")
         }
         workflowMembers[root, default: WorkflowMembers()].open.insert(id)
         guard !part.isStep || workflowMembers[root]?.refs.insert(part.ref).inserted == true else {
-            return (.falseWorkflow, "\(id) is added to \(root), which has a step \(part.ref)")
+            return (.falseWorkflow, "\(id) was added to \(root), which already has a step \(part.ref)")
         }
         return nil
     }
@@ -406,7 +406,7 @@ struct LedgerHistory {
         }
     }
 
-    private static func describe(_ token: FencingToken?) -> String { token.map { "\($0)" } ?? "nobody" }
+    private static func describe(_ token: FencingToken?) -> String { token.map { "\($0)" } ?? "none" }
 
     /// Returns whether the task's current lease is unknown, because the lease predates a reset of the history or was
     /// granted in another ledger.

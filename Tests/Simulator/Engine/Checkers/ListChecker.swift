@@ -16,7 +16,7 @@ struct ListChecker {
     func violation(after page: TaskPage, by node: Int, isExempt: (TaskID) -> Bool) -> Violation? {
         let listed = Set(page.tasks.map(\.id))
         if listed.count < page.tasks.count {
-            return Violation(.falseList, "node \(node) lists a task twice", at: world.now)
+            return Violation(.falseList, "node \(node) listed a task twice", at: world.now)
         }
         guard page.missing.isEmpty, page.next == nil, submissions.lastBulkRetry == nil,
             groundTruth.damagedLedgers.isEmpty
@@ -32,8 +32,8 @@ struct ListChecker {
             guard let missing = open?.first(where: { !listed.contains($0.id) && !isExempt($0.id) }) else { continue }
             return Violation(
                 .falseList,
-                "\(missing.id) is \(missing.status.name) at node \(node.index), and is not among the \(listed.count) tasks that are "
-                    + "listed of the customer \(customer)", at: world.now)
+                "\(missing.id) is \(missing.status.name) at node \(node.index), but is missing from the \(listed.count) tasks "
+                    + "listed for customer \(customer)", at: world.now)
         }
         return nil
     }

@@ -51,25 +51,25 @@ struct LiveStatsChecker {
                 ("accepted", \.accepted), ("completed", \.completed), ("failed", \.failed),
             ]
             for (name, count) in counts where node[keyPath: count] < before.stats[keyPath: count] {
-                return "has \(name) \(node[keyPath: count]) tasks, and before \(before.stats[keyPath: count])"
+                return "reports \(node[keyPath: count]) \(name) tasks, down from \(before.stats[keyPath: count])"
             }
         }
         let running = node.running.reduce(0) { $0 + $1.count }
         if running > node.slots { return "runs \(running) tasks in \(node.slots) slots" }
         let open = node.ledgers.reduce(0) { $0 + $1.unfinished }
-        if open != node.load.unfinished { return "has \(node.load.unfinished) open tasks, and \(open) in its ledgers" }
+        if open != node.load.unfinished { return "reports \(node.load.unfinished) unfinished tasks, but its ledgers have \(open)" }
         // A queue's ready count includes tasks that the queue's limits hold back.
         let shown = node.queues.reduce(0) { $0 + $1.ready + $1.running }
-        if shown > node.load.unfinished { return "has \(node.load.unfinished) open tasks, and \(shown) in its queues" }
+        if shown > node.load.unfinished { return "reports \(node.load.unfinished) unfinished tasks, but its queues have \(shown)" }
         for failover in node.failovers {
             let key = FailoverKey(ledger: failover.ledger, term: failover.term, to: node.node)
             defer { failovers[key] = failover }
             guard let before = failovers[key] else { continue }
             if before.recovered != failover.recovered || before.from != failover.from || before.at != failover.at {
-                return "tells another story of \(failover.ledger) in \(failover.term)"
+                return "changed its report of the failover of \(failover.ledger) in \(failover.term)"
             }
             if let start = before.progress?.firstStart, start != failover.progress?.firstStart {
-                return "tells another first start of \(failover.ledger) in \(failover.term)"
+                return "changed the first start that it reports for \(failover.ledger) in \(failover.term)"
             }
         }
         return nil
@@ -77,11 +77,11 @@ struct LiveStatsChecker {
 
     private func historyProblem(of history: [NodeStatsSample], _ node: NodeLiveStats) -> String? {
         for (earlier, later) in zip(history, history.dropFirst()) where earlier.second >= later.second {
-            return "tells of second \(later.second) after \(earlier.second)"
+            return "reports second \(later.second) after \(earlier.second)"
         }
         let completed = history.reduce(0) { $0 + UInt64($1.completed) }
         // A restarted node counts from zero again.
         guard completed > node.completed else { return nil }
-        return "has completed \(completed) tasks in the last minutes, and \(node.completed) in all"
+        return "reports \(completed) recently completed tasks, but only \(node.completed) in total"
     }
 }

@@ -179,7 +179,7 @@ final class QueueChecker: @unchecked Sendable {
         guard !leases.contains(Leased(task: run.task, token: run.token)) else { return nil }
         return Violation(
             .startedWhilePaused,
-            "node \(run.node) starts \(run.task) under \(run.token); that its queue \(queue) is paused was answered "
+            "node \(run.node) started \(run.task) under \(run.token), but the pause of its queue \(queue) was acknowledged "
                 + "\((world.now - since).milliseconds) ms ago", at: world.now)
     }
 
@@ -199,7 +199,7 @@ final class QueueChecker: @unchecked Sendable {
         guard Double(count) > allowed else { return nil }
         return Violation(
             .rateExceeded,
-            "\(count) tasks of \(queue) have started in \((now - begin).milliseconds) ms, with a rate of "
+            "\(count) tasks of \(queue) started in \((now - begin).milliseconds) ms, with a rate limit of "
                 + "\(Double(rate) / 1000) and \(bursts) bursts", at: now)
     }
 
@@ -226,7 +226,7 @@ final class QueueChecker: @unchecked Sendable {
             }.map(\.task))
         guard tasks.count > Int(limit) else { return nil }
         return Violation(
-            .concurrencyExceeded, "\(tasks.count) tasks of \(queue) run at the same time, and \(limit) may",
+            .concurrencyExceeded, "\(tasks.count) tasks of \(queue) are running concurrently, but the limit is \(limit)",
             at: world.now)
     }
 }

@@ -38,7 +38,7 @@ final class ResponseChecker: @unchecked Sendable {
         case .accepted(let tasks, _): checkReceipt(tasks)
         case .repeated(let first, let second, let node): checkRepeatedKey(first, second, "by the same request", node)
         case .wrongTaskForKey(let id, let node):
-            Violation(.falseKey, "node \(node) answers a request with \(id), which has another key", at: world.now)
+            Violation(.falseKey, "node \(node) responded with \(id), which has a different idempotency key", at: world.now)
         case .full(let count, let node): checkCapacityRejection(for: count, at: node)
         case .keysFull(let home): checkKeyCapacityRejection(of: home)
         case .overwritten(let bound, let id, let node): checkRepeatedKey(bound, id, "by another request", node)
@@ -113,13 +113,13 @@ final class ResponseChecker: @unchecked Sendable {
         else { return nil }
         return Violation(
             .rejectedDespiteCapacity,
-            "node \(node) has no room for \(count) tasks; \(open) are open there, of \(world.settings.maxQueued)",
+            "node \(node) rejected \(count) tasks as full, but has only \(open) of \(world.settings.maxQueued) unfinished tasks",
             at: world.now)
     }
 
     private func checkKeyCapacityRejection(of home: NodeName) -> Violation? {
         guard let node = groundTruth.nodeIndex(named: home), let limit = world.settings.maxKeyBytes else {
-            return Violation(.rejectedDespiteCapacity, "\(home) has no room for some idempotency keys", at: world.now)
+            return Violation(.rejectedDespiteCapacity, "\(home) rejected some idempotency keys as over capacity", at: world.now)
         }
         let keys = world.nodes[node].inspect { core in core.servedLedgers.map(\.copy.state.keys.cost).max() ?? 0 }
         guard let keys, keys < limit / 2, !groundTruth.wasAffectedByFault(node, since: world.now),
@@ -128,7 +128,7 @@ final class ResponseChecker: @unchecked Sendable {
         else { return nil }
         return Violation(
             .rejectedDespiteCapacity,
-            "\(home) has no room for another idempotency key; they take \(keys) bytes of \(limit)",
+            "\(home) rejected an idempotency key as over capacity, but its keys use \(keys) of \(limit) bytes",
             at: world.now)
     }
 
@@ -204,7 +204,7 @@ final class ResponseChecker: @unchecked Sendable {
         switch lookup {
         case .failure(.unknown), .failure(.expired):
             if mayBeLostWithRegistry(id) { return nil }
-            return Violation(.denied, "node \(node) says that the workflow \(id) is unknown", at: world.now)
+            return Violation(.denied, "node \(node) reported the workflow \(id) as unknown", at: world.now)
         case .success(let workflow):
             guard workflow.root.status.isFinal else { return nil }
             return submissions.workflows.checkReportedStatus(id, workflow.root.status, at: world.now)
@@ -226,12 +226,12 @@ final class ResponseChecker: @unchecked Sendable {
             let isDuplicateLease = transition.kind == .leased && !leases.insert(lease).inserted
             if (transition.kind == .accepted) != isFirst || transition.run < run || isDuplicateLease {
                 let kinds = diagnosis.transitions.map { "\($0.kind) \($0.run)/\($0.attempt ?? 0)" }
-                return Violation(.impossibleOutcome, "node \(node) tells of \(id): \(kinds)", at: world.now)
+                return Violation(.impossibleOutcome, "node \(node) returned an impossible history for \(id): \(kinds)", at: world.now)
             }
             run = transition.run
         }
         if let problem = blockerProblem(diagnosis) {
-            return Violation(.impossibleOutcome, "node \(node) explains \(id) wrongly: \(problem)", at: world.now)
+            return Violation(.impossibleOutcome, "node \(node) returned a wrong diagnosis for \(id): \(problem)", at: world.now)
         }
         return submissions.checkReportedState(
             id, run: diagnosis.task.run, isCommitted: diagnosis.task.status.isFinal,
@@ -279,7 +279,7 @@ final class ResponseChecker: @unchecked Sendable {
                 problem in
                 Violation(
                     .falseEarlierState,
-                    "node \(node) tells of \(id) at \(time) (\(past.timestamp.milliseconds)) that it \(problem)",
+                    "node \(node) reported that \(id) at \(time) (\(past.timestamp.milliseconds)) \(problem)",
                     at: world.now)
             }
     }
@@ -294,7 +294,7 @@ final class ResponseChecker: @unchecked Sendable {
             groundTruth.nodeIndex(named: task.owner).map { groundTruth.wasAffectedByFault($0, since: world.now) }
             ?? true
         if task.durability == .replicated, task.holders.count < Int(world.settings.copies) {
-            return Violation(.falseReceipt, "\(task.id) is called replicated, at \(task.holders)", at: world.now)
+            return Violation(.falseReceipt, "\(task.id) was reported as replicated, on \(task.holders)", at: world.now)
         }
         for name in task.holders {
             guard let node = groundTruth.nodeIndex(named: name).map({ world.nodes[$0] }), node.isUp else { continue }
@@ -312,7 +312,7 @@ final class ResponseChecker: @unchecked Sendable {
             guard world.now - groundTruth.viewSince > .seconds(1) else { continue }
             // A draining ledger evicts every task that is stored in the registry.
             if inspector.history(of: task.id)?.isEvicted == true || world.redis?.results[task.id] != nil { continue }
-            return Violation(.falseReceipt, "\(task.id) is said to be at node \(node.index), and is not", at: world.now)
+            return Violation(.falseReceipt, "the receipt of \(task.id) lists node \(node.index), which does not have the task", at: world.now)
         }
         return nil
     }
@@ -338,7 +338,7 @@ final class ResponseChecker: @unchecked Sendable {
             if world.redis?.results[id] != nil || isOnlyInRegistry(id) { continue }
             return Violation(
                 .falseWorkflow,
-                "\(addition.task) was told to have added \(id) to \(addition.workflow), and node \(index) does not have it",
+                "\(addition.task) received an acknowledgment for adding \(id) to \(addition.workflow), but node \(index) does not have it",
                 at: world.now)
         }
         return nil
@@ -365,7 +365,7 @@ final class ResponseChecker: @unchecked Sendable {
             guard let (reported, at) = submissions[id]?.reportedOutcomes[snapshot.run], at < requestedAt, !isExempt(id)
             else { return nil }
             return Violation(
-                .twoOutcomes, "node \(node) says that \(id) is \(snapshot.status.name); it was told to be \(reported)",
+                .twoOutcomes, "node \(node) reported \(id) as \(snapshot.status.name), but it was reported earlier as \(reported)",
                 at: world.now)
         }
         return checkOutcome(id, outcome, from: node)
@@ -374,7 +374,7 @@ final class ResponseChecker: @unchecked Sendable {
     private func checkArchivedDocument(_ id: TaskID, _ document: [UInt8], from node: Int) -> Violation? {
         guard let outcome = ReportedOutcome(document: document) else {
             return Violation(
-                .impossibleOutcome, "what node \(node) finds in the registry for \(id) is no outcome", at: world.now)
+                .impossibleOutcome, "the registry value that node \(node) read for \(id) is not an outcome", at: world.now)
         }
         return checkOutcome(id, outcome, from: node)
     }
@@ -424,7 +424,7 @@ final class ResponseChecker: @unchecked Sendable {
         guard !isPossible else { return nil }
         let ends = runs.map { "\($0.token): \($0.end.map { "\($0)" } ?? "runs")" }
         return Violation(
-            .impossibleOutcome, "\(id) (\(known.task.style.rawValue)) is said to be \(outcome); its runs: \(ends)",
+            .impossibleOutcome, "\(id) (\(known.task.style.rawValue)) was reported as \(outcome), but its handler runs are \(ends)",
             at: world.now)
     }
 
@@ -443,8 +443,8 @@ final class ResponseChecker: @unchecked Sendable {
         if mayBeLostWithRegistry(id) { return nil }
         return Violation(
             .denied,
-            "node \(node) says that \(id) is \(how); it was accepted \((requestedAt - accepted).milliseconds) ms before"
-                + (known.reportedOutcomes[known.run].map { ", and told to be \($0.outcome)" } ?? ""), at: world.now)
+            "node \(node) reported \(id) as \(how), but it was accepted \((requestedAt - accepted).milliseconds) ms earlier"
+                + (known.reportedOutcomes[known.run].map { ", and reported as \($0.outcome)" } ?? ""), at: world.now)
     }
 
     /// Returns whether the task may have been lost because only Redis stored it. Ledgers normally retain finished
@@ -478,6 +478,6 @@ extension ResponseChecker {
         }
         guard let acceptingNode, groundTruth.exemptUntil == nil else { return nil }
         return Violation(
-            .revokedToken, "node \(acceptingNode) has a permit, and a token that was revoked", at: world.now)
+            .revokedToken, "node \(acceptingNode) holds a permit and still accepts a revoked API token", at: world.now)
     }
 }

@@ -28,7 +28,7 @@ struct ResultChecker {
                     damaged.append(holder)
                 } else {
                     return Violation(
-                        .resultLost, "\(result): \(holder) does not keep it, though its disk was never harmed",
+                        .resultLost, "\(result): \(holder) does not have it, although its disk was never damaged",
                         at: world.now)
                 }
             }
@@ -39,7 +39,7 @@ struct ResultChecker {
             guard intact.count(where: isMember) >= wanted, !damaged.contains(where: isMember) else {
                 return Violation(
                     .resultLost,
-                    "\(result) is kept by \(intact), and should be by \(wanted) members; the copies of \(damaged) are damaged",
+                    "\(result) is stored on \(intact), but needs \(wanted) replicas; the replicas on \(damaged) are damaged",
                     at: world.now)
             }
         }

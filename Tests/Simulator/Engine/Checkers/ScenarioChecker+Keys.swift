@@ -32,7 +32,7 @@ extension ScenarioChecker {
                         time, other.allRequests + ScenarioTask.decodeAll(from: acceptance.spec.payload).map(\.number))
                 }
             if counts {
-                throw makeViolation(.uniqueTwice, "\(acceptance.id) is accepted, and \(id) has the key \(unique.key)")
+                throw makeViolation(.uniqueTwice, "\(acceptance.id) was accepted while \(id) holds the unique key \(unique.key)")
             }
         }
     }
@@ -52,27 +52,27 @@ extension ScenarioChecker {
         for (number, request) in sent.requests.sorted(by: { $0.key < $1.key }) {
             let tasks = tasksByRequest[number] ?? []
             if request.isRejected, let task = tasks.first {
-                throw makeViolation(.rejectedButAccepted, "the request \(number) was refused, and is in \(task)")
+                throw makeViolation(.rejectedButAccepted, "request \(number) was rejected, but is in \(task)")
             }
             if let task = tasks.first(where: {
                 committedTasks[$0]?.spec.unique?.window ?? 0 < request.spec.unique?.window ?? 0
             }) {
-                throw makeViolation(.tooEarly, "the request \(number) is in \(task), whose window ends before its own")
+                throw makeViolation(.tooEarly, "request \(number) was merged into \(task), whose window ends before the request's own")
             }
             let isRemembered =
                 request.spec.idempotency != nil
                 || request.acceptedAt.map { $0 - request.sentAt < Self.repeatWindow } ?? false
             if isRemembered, tasks.count > 1 {
-                throw makeViolation(.payloadLost, "the request \(number) is in \(tasks)")
+                throw makeViolation(.payloadLost, "request \(number) is in \(tasks)")
             }
             guard let reported = request.tasks.first else { continue }
             guard request.tasks.allSatisfy({ $0 == reported }) else {
-                throw makeViolation(.keyTwice, "the request \(number) was answered with \(request.tasks)")
+                throw makeViolation(.keyTwice, "request \(number) received the task IDs \(request.tasks)")
             }
             guard request.spec.unique?.onRepeat != .keep, !tasks.contains(reported),
                 isLedgerFullyObserved(of: reported) || committedTasks[reported]?.end != nil
             else { continue }
-            throw makeViolation(.payloadLost, "the request \(number) was told to be in \(reported), and is in \(tasks)")
+            throw makeViolation(.payloadLost, "request \(number) was reported to be in \(reported), but is in \(tasks)")
         }
     }
 
@@ -85,7 +85,7 @@ extension ScenarioChecker {
             }
             let name = state.spec.unique?.key
             if let name, state.end?.kind != "expired", let other = signals.updateValue(id, forKey: name) {
-                throw makeViolation(.falseSignal, "the \(name) is \(other), and \(id) as well")
+                throw makeViolation(.falseSignal, "the \(name) exists as both \(other) and \(id)")
             }
             let target: SubmittedScenarios.Target = name.map { .signal($0) } ?? .task(id)
             // A step's completion may be recorded in one run of the workflow, while the client's response describes the
@@ -99,7 +99,7 @@ extension ScenarioChecker {
                     continue
                 }
                 throw makeViolation(
-                    .falseSignal, "\(id) has ended with an answer of \(given ?? 0) bytes that nobody has given")
+                    .falseSignal, "\(id) finished with an external result of \(given ?? 0) bytes that no client sent")
             }
         }
         for completion in sent.completions {
@@ -108,7 +108,7 @@ extension ScenarioChecker {
             let isOwn = ends.contains { Self.completionSize(in: $0.event) == .some(completion.bytes) }
             guard ends.isEmpty || completion.isRecorded == true && !isOwn else { continue }
             throw makeViolation(
-                .falseSignal, "a client was told that \(id) is \(status.name), by its answer or before; it is not")
+                .falseSignal, "\(id) was reported as \(status.name) to the client that completed it, but has a different status")
         }
     }
 

@@ -46,7 +46,7 @@ extension ScenarioChecker {
         case (.released, .step) where state.pause == nil: try checkJoin(of: id, state, workflow)
         case (.leased, .step): try checkParents(of: id, state, workflow)
         case (.evicted, .step) where committedTasks[root]?.end == nil:
-            problem = "is open, and its step \(id) is forgotten"
+            problem = "is unfinished, but its step \(id) was evicted"
         default: break
         }
         workflows[root] = workflow
@@ -59,7 +59,7 @@ extension ScenarioChecker {
             guard retries < reported.retriesConfirmed || retries > reported.retriesRequested else { continue }
             throw makeViolation(
                 .changeLost,
-                "\(id) was mended \(retries) times; \(reported.retriesConfirmed) of \(reported.retriesRequested) were answered"
+                "\(id) was retried \(retries) times, but \(reported.retriesConfirmed) of \(reported.retriesRequested) retry requests were acknowledged"
             )
         }
     }
@@ -69,12 +69,12 @@ extension ScenarioChecker {
         for id in ids {
             guard let task = committedTasks[id]?.spec.startingTask else { continue }
             if let other = started.updateValue(id, forKey: task) {
-                throw makeViolation(.falseWorkflow, "\(task) has started both \(other) and \(id)")
+                throw makeViolation(.falseWorkflow, "\(task) started both \(other) and \(id)")
             }
             if committedTasks[task]?.end?.kind == "completed", isLedgerFullyObserved(of: id),
                 committedTasks[id]?.end?.kind != "completed"
             {
-                throw makeViolation(.falseWorkflow, "\(task) has completed, and its workflow \(id) has not")
+                throw makeViolation(.falseWorkflow, "\(task) has completed, but its workflow \(id) has not")
             }
         }
     }
@@ -96,24 +96,24 @@ extension ScenarioChecker {
         }
         guard let awaited else { return }
         guard let timeout = join.timeoutMilliseconds else {
-            throw makeViolation(.startedBlocked, "\(id) is released from its group, and \(awaited) holds it back")
+            throw makeViolation(.startedBlocked, "\(id) was released from its group while still blocked by \(awaited)")
         }
         let name = state.spec.workflow.flatMap { committedTasks[$0.workflow]?.spec.metadata.first?.value }
         guard let sentAt = name.flatMap({ sent.sentAt[$0] }), workflow.retries == 0,
             let began = world.observations.runs(of: id).first?.began, isCertainlyShorter(began - sentAt, than: timeout)
         else { return }
         throw makeViolation(
-            .tooEarly, "\(id) starts after \((began - sentAt).milliseconds) of \(timeout) ms without \(awaited)")
+            .tooEarly, "\(id) started after \((began - sentAt).milliseconds) ms of its \(timeout) ms timeout, without \(awaited)")
     }
 
     private func checkParents(of id: TaskID, _ state: CommittedTask, _ workflow: Workflow) throws(Violation) {
         if state.spec.join != nil, state.pause == nil, !state.isReleased {
-            throw makeViolation(.startedBlocked, "\(id) is leased, and was not released from its group")
+            throw makeViolation(.startedBlocked, "\(id) was leased before it was released from its group")
         }
         guard state.spec.dependencies.onFailure != .run else { return }
         for parent in state.spec.dependencies.parents where workflow.steps.contains(parent) {
             guard !isCompletedAndNotUndone(parent, in: workflow) else { continue }
-            throw makeViolation(.startedBlocked, "\(id) is leased, and \(parent) has not completed, or is undone")
+            throw makeViolation(.startedBlocked, "\(id) was leased, but \(parent) has not completed or was compensated")
         }
     }
 
@@ -123,10 +123,10 @@ extension ScenarioChecker {
                 continue
             }
             guard isCompletedAndNotUndone(step, in: workflow) else {
-                return "is mended without \(step), which is \(end.kind), or undone"
+                return "was retried without \(step), which is \(end.kind) or compensated"
             }
             let parent = state.spec.dependencies.parents.first { workflow.undone[$0] ?? -1 > end.position }
-            if let parent { return "is mended without \(step), after the undone \(parent)" }
+            if let parent { return "was retried without \(step), which depends on the compensated step \(parent)" }
         }
         return nil
     }
@@ -142,18 +142,18 @@ extension ScenarioChecker {
             isCompletedAndNotUndone($0, in: workflow) || toleratesGroup && committedTasks[$0]?.spec.group != nil
         }
         guard (status == .completed) == isComplete else {
-            return "is \(status.name), with \(completed.count) completed steps of \(workflow.steps.count)"
+            return "is \(status.name), with \(completed.count) of \(workflow.steps.count) steps completed"
         }
-        if status == .failed, plan.pausesOnFailure { return "has failed, and was to pause" }
+        if status == .failed, plan.pausesOnFailure { return "failed, but should have paused" }
         if status == .cancelled,
             sent.workflows[committedTasks[root]?.spec.startingTask ?? root]?.isCancelRequested != true
         {
-            return "is cancelled, by nobody"
+            return "was cancelled without a request"
         }
         let undone = completed.filter { !isComplete && committedTasks[$0]?.spec.workflow?.compensation != nil }
             .sorted { committedTasks[$0]?.end?.position ?? 0 > committedTasks[$1]?.end?.position ?? 0 }
         let occasions = plan.callbacks.map(\.occasion).filter { $0 == .always || ($0 == .success) == isComplete }
         let wanted: [WorkflowPart.Role] = undone.map { .compensation($0) } + occasions.map { .callback($0) }
-        return workflow.followUps == wanted ? nil : "has made \(workflow.followUps), and not \(wanted)"
+        return workflow.followUps == wanted ? nil : "created the follow-up tasks \(workflow.followUps), expected \(wanted)"
     }
 }

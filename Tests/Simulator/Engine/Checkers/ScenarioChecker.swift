@@ -71,7 +71,7 @@ struct ScenarioChecker {
                 }
             }
             for id in sent.accepted where committedTasks[id] == nil && isLedgerFullyObserved(of: id) {
-                throw makeViolation(.lost, "\(id) was accepted, and no ledger has committed it")
+                throw makeViolation(.lost, "\(id) was accepted, but no ledger has committed it")
             }
             for reported in parentOutcomes {
                 try checkParentOutcome(reported.outcome, of: reported.parent, reportedTo: reported.child)
@@ -122,7 +122,7 @@ struct ScenarioChecker {
             guard let payload = change.payload else { break }
             let numbers = ScenarioTask.decodeAll(from: payload.bytes).map(\.number)
             guard state.spec.unique == nil || !state.wasLeased else {
-                throw makeViolation(.payloadLost, "\(id) takes the request \(numbers) in after it was leased")
+                throw makeViolation(.payloadLost, "\(id) merged request \(numbers) after it was leased")
             }
             if case .replaced = payload { state.payload = [] }
             state.payload += numbers
@@ -139,13 +139,13 @@ struct ScenarioChecker {
         case .released: state.isReleased = true
         case .evicted where state.spec.storesValue && state.end?.kind == "completed":
             guard plan.faults.contains(where: { $0.kind == .clockJump }) else {
-                throw makeViolation(.lost, "the signal or file \(id) is forgotten before its lifetime is over")
+                throw makeViolation(.lost, "the signal or file \(id) was evicted before its lifetime ended")
             }
         case .rescheduled: state.retries += 1
         case .failed(_, _, let failure, _, _) where failure.type == ScenarioTask.End.failsRetryably.rawValue:
             guard state.retries < state.spec.retry.maxRetries else { break }
             throw makeViolation(
-                .retryUsed, "\(id) fails after \(state.retries) of \(state.spec.retry.maxRetries) retries")
+                .retryUsed, "\(id) failed after \(state.retries) of \(state.spec.retry.maxRetries) retries")
         case .retried:
             state.retries = 0
             state.pause = nil
@@ -164,34 +164,34 @@ struct ScenarioChecker {
 
     private func checkStart(of id: TaskID, _ state: CommittedTask, _ token: FencingToken) throws(Violation) {
         guard !state.spec.isExternalWait else {
-            throw makeViolation(.falseSignal, "\(id) waits for a client, and is leased")
+            throw makeViolation(.falseSignal, "\(id) was leased while waiting for external completion")
         }
         let runs = world.observations.runs(of: id)
         let input = world.observations.input(of: id, token)
         if let numbers = input?.scenarioTasks.map(\.number), numbers != state.payload {
-            throw makeViolation(.payloadLost, "\(id) starts under \(token) with \(numbers); it has \(state.payload)")
+            throw makeViolation(.payloadLost, "\(id) started under \(token) with \(numbers), but its payload is \(state.payload)")
         }
         guard let (paused, suspension) = state.pause else { return }
         let ended = suspension.awaited.count { state.endedSincePause[$0.id] != nil }
         let isMet = ended > 0 && (suspension.isAny || ended == suspension.awaited.count)
         guard isMet || state.isReleased || suspension.awaited.isEmpty else {
             throw makeViolation(
-                .startedBlocked, "\(id) is leased, and \(ended) of \(suspension.awaited.count) have ended")
+                .startedBlocked, "\(id) was leased, but only \(ended) of \(suspension.awaited.count) awaited tasks have finished")
         }
         guard let input, let run = runs.first(where: { $0.token == token }),
             let before = runs.first(where: { $0.token == paused }), let since = before.ended
         else { return }
         if !isMet, isCertainlyShorter(run.began - since, than: suspension.delay ?? Limits.horizonMilliseconds) {
             throw makeViolation(
-                .tooEarly, "\(id) goes on under \(token) after \((run.began - since).milliseconds) ms of a pause")
+                .tooEarly, "\(id) resumed under \(token) after only \((run.began - since).milliseconds) ms of suspension")
         }
         guard run.checkpoint == before.checkpoint + 1 else {
-            throw makeViolation(.checkpointLost, "\(id) has the checkpoint \(run.checkpoint) after that of \(paused)")
+            throw makeViolation(.checkpointLost, "\(id) has checkpoint \(run.checkpoint), expected the checkpoint of \(paused)")
         }
         for awaited in suspension.awaited {
             let reported = input.awaited.first { $0.id == awaited.id }
             guard let reported, reported.outcome == state.endedSincePause[awaited.id] else {
-                throw makeViolation(.falseSignal, "\(id) is not told under \(token) how \(awaited.id) has ended")
+                throw makeViolation(.falseSignal, "\(id) under \(token) did not receive the outcome of \(awaited.id)")
             }
         }
     }
@@ -218,7 +218,7 @@ struct ScenarioChecker {
         guard !fits else { return }
         throw makeViolation(
             state.spec.isExternalWait ? .falseSignal : .falseParent,
-            "\(child) is told that \(parent) is \(outcome.end.name), with \(outcome.resultBytes) bytes; it was "
+            "\(child) recorded \(parent) as \(outcome.end.name), with \(outcome.resultBytes) bytes, but it was "
                 + "\(state.ends.map(\.kind))")
     }
 }

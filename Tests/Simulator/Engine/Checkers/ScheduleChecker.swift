@@ -49,8 +49,8 @@ final class ScheduleChecker: @unchecked Sendable {
         // A clock jump can repeat or skip firing times, and low capacity limits can delay firings.
         guard let baseline, let view = groundTruth.view, view.number == baseline.view,
             world.nodes.map(\.startCount) == baseline.starts,
-            !plan.faults.contains(where: { $0.kind == .clockJump }), plan.options["room"] >= 1000,
-            plan.options["keyroom"] == 0
+            !plan.faults.contains(where: { $0.kind == .clockJump }), plan.options["max-queued"] >= 1000,
+            plan.options["key-bytes"] == 0
         else { return nil }
         let clocks = wallClockTimes()
         for schedule in view.settings.schedules where !schedule.isPaused {
@@ -81,8 +81,8 @@ final class ScheduleChecker: @unchecked Sendable {
                 if let problem, problem.hasSuffix("is full"), hasBoundedQueue(schedule, view) { break }
                 return Violation(
                     .notFired,
-                    "\(schedule.name), version \(schedule.version), was to fire at \(next.milliseconds); it is "
-                        + "\(clocks[home].milliseconds) at its home, node \(home), and nothing is decided"
+                    "\(schedule.name), version \(schedule.version), should have fired at \(next.milliseconds); the time is "
+                        + "\(clocks[home].milliseconds) at its home, node \(home), and no firing was decided"
                         + (problem.map { ": \($0)" } ?? ""),
                     at: world.now)
             }

@@ -33,18 +33,18 @@ struct TaskArchiveChecker: Sendable {
     func firstMismatch(with ledgers: [LedgerHistory]) -> String? {
         let tasks = ledgers.flatMap(\.tasks.values)
         let accepted = sums.rows.reduce(0) { $0 + Int($1.stats.accepted) }
-        if accepted > tasks.count { return "the history has \(accepted) tasks accepted, and there were \(tasks.count)" }
+        if accepted > tasks.count { return "the history counts \(accepted) accepted tasks, but there were \(tasks.count)" }
         let done = tasks.reduce(0) { $0 + $1.undoneRuns + ($1.end?.kind == "completed" ? 1 : 0) }
-        if completed > done { return "the history has \(completed) tasks completed, and \(done) have" }
+        if completed > done { return "the history counts \(completed) completed tasks, but there were \(done)" }
         var seen: Set<HiddenRuns.Entry> = []
         for line in lines {
             let (id, status) = (line.key.id, TaskStatus(rawValue: line.status)?.name ?? "nothing")
-            guard seen.insert(.init(id, upTo: line.run)).inserted else { return "the register has \(id) twice" }
+            guard seen.insert(.init(id, upTo: line.run)).inserted else { return "the archive has \(id) twice" }
             let known = ledgers.compactMap { $0.tasks[id] }
             // Accept any line of an earlier run, because a power loss may have discarded the record of the retry.
             guard known.contains(where: { $0.run > line.run || $0.run == line.run && $0.end?.kind == status }) else {
                 return
-                    "the register tells that run \(line.run) of \(id) is \(status); it is \(known.first?.end?.kind ?? "open")"
+                    "the archive has run \(line.run) of \(id) as \(status), but it is \(known.first?.end?.kind ?? "open")"
             }
         }
         return nil

@@ -48,7 +48,7 @@ struct TopicChecker {
                 else {
                     continue
                 }
-                return Violation(.lost, "\(id), the task of \(topic) for \(name), is nowhere", at: world.now)
+                return Violation(.lost, "\(id), the task of \(topic) for \(name), does not exist", at: world.now)
             }
         }
         return nil
@@ -60,7 +60,7 @@ struct TopicChecker {
         let hasAllRecords = world.redis?.results[root.id] == nil && !submissions.isBulkPurgeRequested(nil)
         if let reported = message.tasks, message.id == root.id {
             let ids = Set(reported.values)
-            if let other = tasks.first(where: { !ids.contains($0.id) }) { return "has \(other.id) as well" }
+            if let other = tasks.first(where: { !ids.contains($0.id) }) { return "has the unexpected task \(other.id)" }
             if hasAllRecords, tasks.count != ids.count { return "has \(tasks.count) of its \(ids.count) tasks" }
         } else if hasAllRecords {
             let versions = tasks.map { ($0.spec.workflow?.ref ?? "", SubmittedTopics.version(of: $0.spec)) }

@@ -56,8 +56,8 @@ final class WorkerOrderChecker: @unchecked Sendable {
             guard let better = found ?? nil, let readyAt = submissions[better]?.acceptedAt else { continue }
             return Violation(
                 .overtaken,
-                "a worker at node \(run.node) begins with \(run.task); \(better) at node \(node.index) came "
-                    + "\((known.sentAt - readyAt).milliseconds) ms before it, and is ready", at: world.now)
+                "a worker at node \(run.node) started \(run.task), but \(better) at node \(node.index) became ready "
+                    + "\((known.sentAt - readyAt).milliseconds) ms earlier and is still ready", at: world.now)
         }
         return nil
     }

@@ -47,7 +47,7 @@ struct WorkflowChecker {
             guard let known = submissions.workflows[id], !inspector.isExempt(id, since: known.sentAt) else { continue }
             guard let root = records[id] else {
                 if isInRegistry(id) { continue }
-                return Violation(.lost, "the workflow \(id) was accepted, and is nowhere", at: world.now)
+                return Violation(.lost, "the workflow \(id) was accepted, but no longer exists", at: world.now)
             }
             // After a bulk retry or purge of dead letters, the steps no longer show why the workflow ended as it did.
             if submissions.lastBulkRetry != nil || submissions.isBulkPurgeRequested(nil) { continue }
@@ -79,7 +79,7 @@ struct WorkflowChecker {
         guard (root.status == .completed) == isComplete else {
             return "has steps that are \(steps.map(\.status.name))"
         }
-        if root.status == .cancelled, !known.isCancelRequested { return "and nobody has asked for that" }
+        if root.status == .cancelled, !known.isCancelRequested { return "was cancelled without a request" }
         return compensationProblem(steps, members, isComplete) ?? callbackProblem(members, isComplete, known)
             ?? orderProblem(steps)
     }
@@ -92,8 +92,8 @@ struct WorkflowChecker {
         var refs: Set<String> = []
         for step in steps {
             let ref = step.spec.workflow?.ref ?? ""
-            guard addable.contains(ref) else { return "has a step \(ref), \(step.id), which nobody wants" }
-            guard refs.insert(ref).inserted else { return "has two steps that are called \(ref)" }
+            guard addable.contains(ref) else { return "has a step \(ref) (\(step.id)) that no client submitted" }
+            guard refs.insert(ref).inserted else { return "has two steps named \(ref)" }
         }
         return nil
     }
@@ -106,12 +106,12 @@ struct WorkflowChecker {
             steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
         let added = steps.filter { $0.status == .completed }.flatMap(Self.childRefs)
         if let ref = (known.draft.steps.map(\.ref) + added).first(where: { ids[$0] == nil }) {
-            return "has \(steps.count) steps, and not \(ref)"
+            return "has \(steps.count) steps, but lacks \(ref)"
         }
         for addition in world.observations.additions + submissions.workflows.additions
         where addition.workflow == root {
             for (ref, id) in zip(addition.refs, addition.ids) where ids[ref] != id {
-                return "has \(ids[ref].map { "\($0)" } ?? "nothing") as \(ref), and \(addition.task) was told \(id)"
+                return "has \(ids[ref].map { "\($0)" } ?? "nothing") as step \(ref), but \(addition.task) received \(id)"
             }
         }
         return nil
@@ -143,13 +143,13 @@ struct WorkflowChecker {
         }
         made.sort { (startTime(of: $0.record), $0.record.id) < (startTime(of: $1.record), $1.record.id) }
         guard made.map(\.step) == wanted else {
-            return "has undone \(made.map(\.step)), and should have undone \(wanted)"
+            return "compensated \(made.map(\.step)), expected \(wanted)"
         }
         var before: Instant?
         for (_, record) in made {
             let runs = world.observations.runs(of: record.id)
             if let before, let first = runs.first, first.began < before {
-                return "has begun to undo by \(record.id) at \(first.began), and that before it ended at \(before)"
+                return "started the compensation \(record.id) at \(first.began), before the previous one finished at \(before)"
             }
             // Use the first completion, because an abandoned attempt may keep running.
             before = runs.filter { $0.end == .completed }.compactMap(\.ended).min() ?? before
@@ -166,7 +166,7 @@ struct WorkflowChecker {
         }
         let wanted = known.draft.plan.callbacks.map(\.occasion)
             .filter { $0 == .always || ($0 == .failure) == !isComplete }.map(\.rawValue)
-        return made.sorted() == wanted.sorted() ? nil : "has made the callbacks \(made), and not \(wanted)"
+        return made.sorted() == wanted.sorted() ? nil : "created the callbacks \(made), expected \(wanted)"
     }
 
     /// Returns a problem if a step started before its dependencies had completed.
@@ -176,7 +176,7 @@ struct WorkflowChecker {
             for parent in step.spec.dependencies.parents {
                 let ended = world.observations.runs(of: parent).filter { $0.end == .completed }.compactMap(\.ended)
                     .min()
-                guard let ended, ended <= began else { return "has begun \(step.id) before \(parent) had completed" }
+                guard let ended, ended <= began else { return "started \(step.id) before \(parent) had completed" }
             }
         }
         return nil

@@ -3,26 +3,26 @@ package enum FaultKind: String, CaseIterable, Sendable {
     // Processes and machines
     case crash
     case powerLoss = "power-loss"
-    case killAll = "massacre"
+    case killAll = "kill-all"
     case blackout
-    case rollingRestart = "rolling"
+    case rollingRestart = "rolling-restart"
     case pause
     case sleep
     case leave
     case join
-    case machineReplacement = "succession"
+    case machineReplacement = "replacement"
     // Disks
     case diskLoss = "disk-loss"
     case tornTail = "torn-tail"
     case bitFlip = "bit-flip"
-    case bitRot = "rot"
+    case bitRot = "bit-rot"
     case slowDisk = "slow-disk"
     case fullDisk = "full-disk"
     case diskError = "disk-error"
     // Network
     case split
     case isolate
-    case isolateThenRestartOthers = "comeback"
+    case isolateThenRestartOthers = "isolate-restart"
     case oneWay = "one-way"
     case cutLink = "cut-link"
     case flapping
@@ -32,7 +32,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case reordering
     case reset
     case refusing
-    case foreignNode = "stranger"
+    case foreignNode = "foreign-node"
     case intruder
     // Clocks
     case clockJump = "clock-jump"
@@ -46,54 +46,54 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case redisReplica = "redis-replica"
     case redisFull = "redis-full"
     case redisEvicting = "redis-evicting"
-    case redisFlushWithNewNode = "redis-forgets"
+    case redisFlushWithNewNode = "redis-flush-join"
 
     package var meaning: String {
         switch self {
-        case .crash: "a process is killed (kill -9), and started again"
-        case .powerLoss: "a machine loses its power: unsynced writes are lost, or torn"
-        case .killAll: "all processes are killed at once, and started in any order"
-        case .blackout: "all machines lose their power at once"
-        case .rollingRestart: "each process is killed and started, one after the other"
-        case .pause: "a process is stopped and goes on later"
+        case .crash: "a process is killed (kill -9) and restarted"
+        case .powerLoss: "a machine loses power; unsynced writes are lost or torn"
+        case .killAll: "all processes are killed at once and restarted in random order"
+        case .blackout: "all machines lose power at once"
+        case .rollingRestart: "each process is killed and restarted in turn"
+        case .pause: "a process is stopped (SIGSTOP) and later resumed"
         case .sleep: "a machine sleeps and wakes up"
-        case .leave: "a node leaves in order; some come back"
+        case .leave: "a node leaves gracefully, and may rejoin"
         case .join: "a new node joins"
         case .machineReplacement:
-            "a node stands still, or is off, while another machine takes its place and its name; then it comes back"
-        case .diskLoss: "a machine comes back with an empty disk"
-        case .tornTail: "a machine loses its power, and a bit of what was not synced is flipped"
-        case .bitFlip: "a bit of what was durable flips while the machine is off"
-        case .bitRot: "a bit of a large result flips, unseen"
-        case .slowDisk: "a disk takes its time"
+            "a node is paused or down while another machine takes over its name, and then returns"
+        case .diskLoss: "a machine restarts with an empty disk"
+        case .tornTail: "a machine loses power, and a bit of unsynced data is flipped"
+        case .bitFlip: "a bit of durable data is flipped while the machine is off"
+        case .bitRot: "a bit of a large result is silently flipped"
+        case .slowDisk: "a disk is slow"
         case .fullDisk: "a disk is full"
-        case .diskError: "an operation of a disk fails"
-        case .split: "the network falls apart into two"
-        case .isolate: "a node reaches nobody"
+        case .diskError: "a disk operation fails"
+        case .split: "the network is partitioned in two"
+        case .isolate: "a node is isolated from all others"
         case .isolateThenRestartOthers:
-            "a node with requests reaches nobody, and then others that have just been started"
-        case .oneWay: "what a node sends arrives nowhere, or nothing arrives there"
-        case .cutLink: "two nodes do not reach each other"
-        case .flapping: "two parts lose each other again and again"
+            "a node with pending requests is isolated, and then reconnects to freshly restarted nodes"
+        case .oneWay: "all outbound or all inbound traffic of a node is dropped"
+        case .cutLink: "the link between two nodes is cut"
+        case .flapping: "a partition repeatedly appears and heals"
         case .dropping: "packets are lost"
-        case .delaying: "packets take long"
-        case .duplicating: "datagrams come twice"
-        case .reordering: "datagrams overtake each other"
+        case .delaying: "packets are delayed"
+        case .duplicating: "datagrams are duplicated"
+        case .reordering: "datagrams are reordered"
         case .reset: "connections between two nodes are reset"
-        case .refusing: "a firewall between two parts refuses everything, as if nobody listened there"
-        case .foreignNode: "a node is killed, and one of another cluster of the same name begins at its address"
-        case .intruder: "somebody who is no node of the cluster tells one to leave"
-        case .clockJump: "a wall clock is set"
-        case .clockDrift: "a clock runs at another speed"
-        case .redisDown: "Redis is down, and comes back as it was"
-        case .redisEmpty: "Redis is down, and comes back empty"
+        case .refusing: "a firewall rejects all traffic between two groups, as if the ports were closed"
+        case .foreignNode: "a node is killed, and a node of another cluster with the same name starts at its address"
+        case .intruder: "a non-member sends a node a request to leave"
+        case .clockJump: "a wall clock jumps"
+        case .clockDrift: "a clock's rate changes"
+        case .redisDown: "Redis goes down and restarts with its data"
+        case .redisEmpty: "Redis goes down and restarts empty"
         case .redisSlow: "Redis is slow"
         case .redisFlush: "Redis is flushed"
-        case .redisCut: "a node does not reach Redis"
-        case .redisReplica: "Redis becomes a read-only replica, and is what it was again"
-        case .redisFull: "Redis has no memory left, and refuses to write"
+        case .redisCut: "a node cannot reach Redis"
+        case .redisReplica: "Redis temporarily becomes a read-only replica"
+        case .redisFull: "Redis is out of memory and rejects writes"
         case .redisEvicting: "Redis evicts results"
-        case .redisFlushWithNewNode: "Redis is flushed, and a new node begins in the same moment"
+        case .redisFlushWithNewNode: "Redis is flushed just as a new node starts"
         }
     }
 
@@ -207,7 +207,7 @@ package struct Fault: Hashable, Sendable {
         var text = "#\(number) \(Self.formatSeconds(at))"
         if trigger != .none {
             text +=
-                ", \(delay) us after the next `\(trigger.rawValue)`\(targetsFixedNode ? "" : ", where that happens"),"
+                ", \(delay) us after the next `\(trigger.rawValue)`\(targetsFixedNode ? "" : ", on the same node"),"
         }
         text += " for \(Self.formatSeconds(length)): \(kind.rawValue)"
         switch kind {
@@ -216,16 +216,16 @@ package struct Fault: Hashable, Sendable {
             break
         case .split, .flapping, .refusing: text += " nodes \(sideMembers) from the others"
         case .isolateThenRestartOthers:
-            text += " node \(node), \(restartedNodes.map { "nodes \($0)" } ?? "the others") are started"
+            text += " node \(node), restarting \(restartedNodes.map { "nodes \($0)" } ?? "the others")"
         case .cutLink, .reset: text += " \(node) - \(other)"
-        case .oneWay: text += " node \(node) \(amount.isMultiple(of: 2) ? "sends" : "hears") nothing"
-        case .dropping: text += " \(amount) in a thousand"
+        case .oneWay: text += " node \(node) \(amount.isMultiple(of: 2) ? "sends" : "receives") nothing"
+        case .dropping: text += " \(amount) per thousand"
         case .delaying: text += " \(amount) ms"
-        case .duplicating, .reordering: text += " \(amount) in a thousand"
+        case .duplicating, .reordering: text += " \(amount) per thousand"
         case .redisSlow: text += " \(amount) ms"
         case .slowDisk: text += " of node \(node), \(amount) ms"
         case .clockJump: text += " of node \(node) by \(amount - 10_000) s"
-        case .clockDrift: text += " of node \(node), \(amount - 10_000) millionths"
+        case .clockDrift: text += " of node \(node), \(amount - 10_000) ppm"
         case .diskError: text += " of node \(node), after \(amount) operations"
         case .crash, .powerLoss, .pause, .sleep, .diskLoss, .tornTail, .isolate:
             if trigger == .none || targetsFixedNode { text += " node \(node)" }

@@ -91,7 +91,7 @@ extension FaultInjector {
 
     /// Removes the node's journal files, to simulate `apus journal repair`.
     func repairJournal(_ node: SimulatedNode) {
-        eventLog.record(world.now, "the journal of node \(node.index) is set aside")
+        eventLog.record(world.now, "the journal of node \(node.index) is quarantined")
         do {
             for file in node.disk.files where file.name.hasPrefix("journal-") {
                 try node.disk.apply(.remove(file.name))

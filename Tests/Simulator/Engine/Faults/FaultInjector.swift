@@ -222,7 +222,7 @@ final class FaultInjector: @unchecked Sendable {
         world.after(.milliseconds(Int64(random.logUniform(1...900)))) { [self] in startIfAllowed(successor.index) }
         scheduleUnlessHealed(after: length) { [self] in
             groundTruth.recordFaultEnd([victim])
-            eventLog.record(world.now, "node \(victim) is back, and finds its place taken")
+            eventLog.record(world.now, "node \(victim) returns after being replaced")
             isOff ? node.start() : node.resume()
         }
     }
@@ -280,7 +280,7 @@ final class FaultInjector: @unchecked Sendable {
             // A restart in the meantime resets the count, because the new process was never paused.
             pauseCounts[victim] = max(0, pauseCounts[victim] - 1)
             guard pauseCounts[victim] == 0 else { return }
-            eventLog.record(world.now, "node \(victim) goes on")
+            eventLog.record(world.now, "node \(victim) resumes")
             world.nodes[victim].resume()
         }
     }
@@ -353,7 +353,7 @@ final class FaultInjector: @unchecked Sendable {
         guard !isHealed else { return }
         let fault = Fault(number: -1, kind: .crash, at: 0, length: 0, node: node, other: 0, side: 0, amount: 0)
         let length = Duration.milliseconds(Int64(random.logUniform(200...3000)))
-        eventLog.record(world.now, "poison takes node \(node) down")
+        eventLog.record(world.now, "a poison task crashes node \(node)")
         takeDown(node, for: length, fault) { world.nodes[node].crash(.kill) }
     }
 
@@ -366,7 +366,7 @@ final class FaultInjector: @unchecked Sendable {
             for node in world.runningNodes {
                 guard let foreignNode = node.inspect({ $0.foreignNodeNames })?.first else { continue }
                 return Violation(
-                    .falseForeignNode, "node \(node.index) takes \(foreignNode) for one of another cluster",
+                    .falseForeignNode, "node \(node.index) treats \(foreignNode) as a node of another cluster",
                     at: world.now)
             }
         }
@@ -384,7 +384,7 @@ final class FaultInjector: @unchecked Sendable {
                     return Violation(.stoppedItself, "node \(node.index): \(reason)", at: world.now)
                 }
             case .refused(let reason):
-                eventLog.record(world.now, "node \(node.index) refuses to start: \(reason)")
+                eventLog.record(world.now, "node \(node.index) fails to start: \(reason)")
                 if groundTruth.machines[node.index].hasCorruptJournal {
                     repairJournal(node)
                 } else if !groundTruth.mayExitOnDiskFault(node.index) {
@@ -448,7 +448,7 @@ final class FaultInjector: @unchecked Sendable {
         isHealed = true
         armed = []
         world.afterEvent = nil
-        eventLog.record(world.now, "all is healed")
+        eventLog.record(world.now, "all faults are healed")
         networkFaults.clear()
         var clean = world.settings.network.path
         clean.loss = 0

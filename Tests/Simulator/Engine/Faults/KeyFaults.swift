@@ -46,7 +46,7 @@ final class KeyFaults: @unchecked Sendable {
                 continue
             }
             return Violation(
-                .forgeryAccepted, "\(node.name) has heard a datagram that no key has sealed", at: world.now)
+                .forgeryAccepted, "\(node.name) accepted an unauthenticated datagram", at: world.now)
         }
         return nil
     }
@@ -88,7 +88,7 @@ final class KeyFaults: @unchecked Sendable {
         }
         guard !rotationSteps.isEmpty else { return }
         let (node, keys) = rotationSteps.removeFirst()
-        eventLog.record(world.now, "the file of node \(node.index) has the keys \(keys)")
+        eventLog.record(world.now, "the key file of node \(node.index) now contains \(keys)")
         node.setKeys(keys)
     }
 }

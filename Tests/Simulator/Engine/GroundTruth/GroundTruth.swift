@@ -143,7 +143,7 @@ final class GroundTruth: @unchecked Sendable {
         if let known = digests[view.number] {
             guard known != view.digest else { return nil }
             return Violation(
-                .conflictingViews, "node \(node) has another view \(view.number) than others had", at: world.now)
+                .conflictingViews, "node \(node) has a view \(view.number) that differs from that of other nodes", at: world.now)
         }
         digests[view.number] = view.digest
         if let newest = self.view, newest.number >= view.number + Limits.forcedJump {
@@ -183,7 +183,7 @@ final class GroundTruth: @unchecked Sendable {
         let applied = view.settings.applied.map(\.id)
         guard Set(applied).count == applied.count else {
             return Violation(
-                .settingsTwice, "view \(view.number) has made the changes \(applied)", at: world.now)
+                .settingsTwice, "view \(view.number) applied the changes \(applied)", at: world.now)
         }
         return nil
     }

@@ -115,9 +115,10 @@ final class Submissions: @unchecked Sendable {
     ) -> Violation? {
         // `ScenarioChecker` checks scenario tasks.
         if spec.isScenarioTask { return nil }
-        if let part = spec.workflow {
+        if spec.workflow != nil {
             topics.recordLedgerTask(id, spec, at: now)
-            return workflows.checkLedgerTask(id, part, at: now)
+            // A step cannot be matched with a submission here, because only the workflow's root has the name.
+            return nil
         }
         if let firing = spec.firing {
             return schedules.checkFiringTask(id, firing, at: now, isCommitted: isCommitted, isExempt: isExempt)
@@ -126,17 +127,17 @@ final class Submissions: @unchecked Sendable {
         // later.
         if spec.isDelivery { return nil }
         guard let serial = PlannedTask.serial(of: spec), let request = sent[serial] else {
-            return Violation(.resurrected, "\(id) is in a ledger, and nobody has submitted it", at: now)
+            return Violation(.resurrected, "\(id) is in a ledger, but was never submitted", at: now)
         }
         if case .rejected = request.disposition {
-            return Violation(.rejectedButAccepted, "\(id) (\(serial)) is in a ledger; its client was told 503", at: now)
+            return Violation(.rejectedButAccepted, "\(id) (\(serial)) is in a ledger, but its client received 503", at: now)
         }
         if request.task.spec.idempotency != nil, isCommitted, let other = idBySerial[serial], other != id {
             guard isExempt(other) else {
-                return Violation(.keyTwice, "\(serial) is in ledgers as \(other) and as \(id)", at: now)
+                return Violation(.keyTwice, "\(serial) is in ledgers as both \(other) and \(id)", at: now)
             }
         } else if request.task.spec.idempotency == nil, case .accepted(let other) = request.disposition, other != id {
-            return Violation(.resurrected, "\(serial) is in ledgers as \(other) and as \(id)", at: now)
+            return Violation(.resurrected, "\(serial) is in ledgers as both \(other) and \(id)", at: now)
         }
         if isCommitted, idBySerial[serial] == nil { idBySerial[serial] = id }
         registerTask(id, serial)
@@ -145,7 +146,7 @@ final class Submissions: @unchecked Sendable {
         if known.changesRequested > 0 { submitted.priority = spec.priority }
         if known.isRetryRequested || lastBulkRetry != nil, spec.expiry == nil { submitted.expiry = nil }
         guard submitted == spec else {
-            return Violation(.impossibleOutcome, "\(id) is not what was submitted: \(spec)", at: now)
+            return Violation(.impossibleOutcome, "\(id) differs from what was submitted: \(spec)", at: now)
         }
         return nil
     }
@@ -237,18 +238,18 @@ final class Submissions: @unchecked Sendable {
     ) -> Violation? {
         guard let known = known[id] else { return nil }
         if let at = known.purgedAt, at < requestedAt {
-            return Violation(.changeLost, "\(id) was purged, and is there", at: now)
+            return Violation(.changeLost, "\(id) was purged, but still exists", at: now)
         }
         if let (value, at) = known.priority, at < requestedAt, priority != value {
             return Violation(
-                .changeLost, "\(id) was given the priority \(value.rawValue), and has \(priority.rawValue)", at: now)
+                .changeLost, "\(id) was changed to priority \(value.rawValue), but has \(priority.rawValue)", at: now)
         }
         if let at = known.runReportedAt, at < requestedAt, run < known.run {
-            return Violation(.changeLost, "\(id) is told to be in run \(run), and was in run \(known.run)", at: now)
+            return Violation(.changeLost, "\(id) was reported in run \(run) after run \(known.run)", at: now)
         }
         guard run > known.run else { return nil }
         guard known.isRetryRequested || isBulkRetryRequested(known.task.spec.queue) else {
-            return Violation(.changeLost, "\(id) is in run \(run), and nobody has asked for that", at: now)
+            return Violation(.changeLost, "\(id) is in run \(run), but no retry was requested", at: now)
         }
         guard isCommitted else { return nil }
         self.known[id]?.run = run
@@ -265,7 +266,7 @@ final class Submissions: @unchecked Sendable {
             return nil
         }
         guard before.contradicts(outcome) else { return nil }
-        return Violation(.twoOutcomes, "\(id) was told as \(before), and now as \(outcome)", at: now)
+        return Violation(.twoOutcomes, "\(id) was reported as \(before), and now as \(outcome)", at: now)
     }
 }
 
@@ -286,7 +287,7 @@ struct ReportedOutcome: Sendable, CustomStringConvertible {
     }
 
     var description: String {
-        (run > 1 ? "run \(run): " : "") + "\(status.name) at \(finishedAt.map(String.init) ?? "no time")"
+        (run > 1 ? "run \(run): " : "") + "\(status.name) at \(finishedAt.map(String.init) ?? "an unknown time")"
             + (failure.map { " (\($0))" } ?? "")
             + (resultBytes.map { " with \($0) bytes" } ?? "")
     }

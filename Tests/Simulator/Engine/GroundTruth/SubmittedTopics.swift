@@ -112,7 +112,7 @@ final class SubmittedTopics: @unchecked Sendable {
         of topic: String, _ versions: [String: String?], from begin: Instant, to end: Instant, exemptUntil: Instant?
     ) -> String? {
         if let unknownName = versions.keys.sorted().first(where: { changes[$0] == nil }) {
-            return "has a task for \(unknownName), which nobody has asked for"
+            return "has a task for the unknown subscription \(unknownName)"
         }
         for name in changes.keys.sorted() {
             if let exemptUntil, changes[name]?.contains(where: { $0.requestedAt <= exemptUntil }) == true { continue }
@@ -121,12 +121,12 @@ final class SubmittedTopics: @unchecked Sendable {
             switch (wanted, versions[name]) {
             case (nil, nil): continue
             case (let wanted?, let version??) where wanted.version == version: continue
-            case (let wanted?, nil): return "has no task for \(name), which is for \(wanted.pattern.text)"
+            case (let wanted?, nil): return "has no task for \(name), which subscribes to \(wanted.pattern.text)"
             case (let wanted?, let version?):
-                return "has a task for the version \(version ?? "none") of \(name), which is \(wanted.version) since"
+                return "has a task for version \(version ?? "none") of \(name), which is now at version \(wanted.version)"
             case (nil, _?):
                 return "has a task for \(name), which is "
-                    + (subscribed.map { "for \($0.pattern.text)" } ?? "no more, or not yet")
+                    + (subscribed.map { "subscribed to \($0.pattern.text)" } ?? "not subscribed")
             }
         }
         return nil
@@ -166,12 +166,12 @@ final class SubmittedTopics: @unchecked Sendable {
         func duplicateKeyViolation(_ reported: String) -> Violation? {
             guard let first = message.id, reported != "\(first)", !isExempt(first, message.sentAt) else { return nil }
             return Violation(
-                .keyTwice, "\(topic) was published as \(first), and is \(reported) at node \(node)", at: now)
+                .keyTwice, "\(topic) was published as \(first), but node \(node) reports \(reported)", at: now)
         }
         switch publication {
         case .noSubscribers:
             if message.isKeyed {
-                return duplicateKeyViolation("wanted by nobody") ?? lostKeyViolation(topic, by: node, at: now)
+                return duplicateKeyViolation("no subscribers") ?? lostKeyViolation(topic, by: node, at: now)
             }
             return checkFanOut(topic, [:], by: node, sent: sent, at: now, exemptUntil)
         case .repeated(let id):
@@ -182,7 +182,7 @@ final class SubmittedTopics: @unchecked Sendable {
         case .accepted(let accepted, let draft):
             guard let id = accepted.first?.id, accepted.count == draft.steps.count + 1 else {
                 return Violation(
-                    .falseMessage, "\(topic) has \(draft.steps.count) tasks, and \(accepted.count) answers", at: now)
+                    .falseMessage, "\(topic) has \(draft.steps.count) tasks, but \(accepted.count) acknowledgments", at: now)
             }
             if let violation = duplicateKeyViolation("\(id)") { return violation }
             let tasks = zip(draft.steps.map(\.ref), accepted.dropFirst().map(\.id))
@@ -194,13 +194,13 @@ final class SubmittedTopics: @unchecked Sendable {
                 topic, Dictionary(versions, uniquingKeysWith: { first, _ in first }), by: node, sent: sent, at: now,
                 exemptUntil)
         case .unreadable, .payloadTooLarge, .tooLarge, .unknownTaskTypes:
-            return Violation(.falseMessage, "\(topic) is refused at node \(node): \(publication)", at: now)
+            return Violation(.falseMessage, "\(topic) was rejected at node \(node): \(publication)", at: now)
         case .rejected, .unavailable: return nil
         }
     }
 
     private func lostKeyViolation(_ topic: String, by node: Int, at now: Instant) -> Violation {
-        Violation(.falseMessage, "\(topic) has a key, and node \(node) does not keep it", at: now)
+        Violation(.falseMessage, "\(topic) has an idempotency key that node \(node) did not retain", at: now)
     }
 
     private func checkFanOut(

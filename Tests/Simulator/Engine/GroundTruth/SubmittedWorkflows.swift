@@ -16,8 +16,8 @@ final class SubmittedWorkflows: @unchecked Sendable {
         var addable: Set<String> = []
     }
 
-    /// The submitted workflows by name. `mayBe` is false after a definite rejection. Never iterated.
-    private var sent: [String: (draft: WorkflowDraft, at: Instant, mayBe: Bool)] = [:]
+    /// The time at which each workflow was first sent, by name. Never iterated.
+    private var firstSentAt: [String: Instant] = [:]
     private var known: [TaskID: KnownWorkflow] = [:]
     /// The first acknowledged ID of each workflow name. Never iterated.
     private var ids: [String: TaskID] = [:]
@@ -30,19 +30,18 @@ final class SubmittedWorkflows: @unchecked Sendable {
     /// time.
     func recordSent(_ draft: WorkflowDraft, at now: Instant) {
         let name = draft.name ?? ""
-        sent[name] = (draft, sent[name]?.at ?? now, true)
+        if firstSentAt[name] == nil { firstSentAt[name] = now }
     }
 
     /// Returns the ID of the first acknowledged workflow with this name.
     func id(of name: String) -> TaskID? { ids[name] }
 
     func recordResponse(_ draft: WorkflowDraft, _ submission: WorkflowSubmissionOutcome?, at now: Instant) {
-        guard let request = sent[draft.name ?? ""] else { return }
+        guard let sentAt = firstSentAt[draft.name ?? ""] else { return }
         switch submission {
-        case .accepted(let tasks): if let id = tasks.first?.id { registerWorkflow(id, draft, request.at, now) }
-        case .repeated(let id): registerWorkflow(id, draft, request.at, now)
-        case .rejected(.unconfirmed, _), .rejected(.keyPending, _), nil: break
-        case .rejected, .unknownTaskTypes: sent[draft.name ?? ""]?.mayBe = false
+        case .accepted(let tasks): if let id = tasks.first?.id { registerWorkflow(id, draft, sentAt, now) }
+        case .repeated(let id): registerWorkflow(id, draft, sentAt, now)
+        case .rejected, .unknownTaskTypes, nil: break
         }
     }
 
@@ -62,10 +61,6 @@ final class SubmittedWorkflows: @unchecked Sendable {
 
     func recordCancelRequest(_ id: TaskID) { known[id]?.isCancelRequested = true }
 
-    /// Always returns nil. A step in a ledger cannot be matched with a submission here, because only the workflow's
-    /// root has the name.
-    func checkLedgerTask(_ id: TaskID, _ part: WorkflowPart, at now: Instant) -> Violation? { nil }
-
     /// Records the final status of a workflow that was reported to a client.
     /// - Returns: A violation if a different final status was reported before.
     func checkReportedStatus(_ id: TaskID, _ status: TaskStatus, at now: Instant) -> Violation? {
@@ -75,6 +70,6 @@ final class SubmittedWorkflows: @unchecked Sendable {
         }
         guard reportedStatus != status else { return nil }
         return Violation(
-            .twoOutcomes, "the workflow \(id) was told to be \(reportedStatus.name), and now \(status.name)", at: now)
+            .twoOutcomes, "the workflow \(id) was reported as \(reportedStatus.name), and now as \(status.name)", at: now)
     }
 }

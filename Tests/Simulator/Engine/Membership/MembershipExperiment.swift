@@ -96,7 +96,7 @@ package enum MembershipExperiment {
     }
 
     package static func run(_ parameters: Parameters, seed: UInt64) -> Report {
-        precondition(parameters.members.lowerBound >= 2, "a cluster")
+        precondition(parameters.members.lowerBound >= 2, "a cluster needs at least two members")
         var random = SeededGenerator(seed: seed)
         var report = Report()
         let sizes = Array(parameters.members)
@@ -181,7 +181,7 @@ private struct DetectionCluster {
     }
 
     static func identity(_ index: Int, _ generation: UInt64) -> NodeID {
-        guard let name = NodeName("n\(index)") else { preconditionFailure("a name") }
+        guard let name = NodeName("n\(index)") else { preconditionFailure("invalid node name") }
         return NodeID(name: name, generation: Generation(generation))
     }
 

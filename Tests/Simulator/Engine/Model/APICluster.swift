@@ -107,7 +107,7 @@ package final class APICluster: @unchecked Sendable {
 
     /// Leases every ready task of `workType`, without waiting.
     package func lease(for duration: Duration = .seconds(600), at index: Int? = nil) throws -> [LeasedTask] {
-        guard let worker = NodeName("worker") else { preconditionFailure("it is a valid name") }
+        guard let worker = NodeName("worker") else { preconditionFailure("invalid name") }
         let request = LeaseRequest(worker: worker, taskTypes: [Self.workType], limit: 100, leaseDuration: duration)
         guard case .tasks(let tasks, _) = try call(at: index, { await $0.workers.leaseTasks(request) }) else {
             return []

@@ -64,7 +64,7 @@ final class ModelComparison {
                 return "\(name) is \(status?.name ?? "missing"), expected \(expected)"
             }
         }
-        return actual.filter { !$0.value.isFinal }.keys.min().map { "\($0) is open, and the model has no such task" }
+        return actual.filter { !$0.value.isFinal }.keys.min().map { "\($0) is unfinished, but the model has no such task" }
     }
 
     private static func name(of spec: TaskSpec) -> String? {
@@ -75,7 +75,7 @@ final class ModelComparison {
     private func accept(_ leased: LeasedTask) throws {
         let name = Self.name(of: leased.spec) ?? "an unnamed task"
         guard let task = model.leasable.first(where: { $0.name == name }) else {
-            throw APICluster.Failure("\(name) was leased, and must not run now")
+            throw APICluster.Failure("\(name) was leased, but must not run now")
         }
         guard leased.spec.payload.elementsEqual("\(task.payload)".utf8) else {
             throw APICluster.Failure(

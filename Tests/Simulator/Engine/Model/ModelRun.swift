@@ -128,7 +128,7 @@ package final class ModelRun {
             )
             let response = try send("POST", "/api/signals/\(name)", value)
             guard response["recorded"] == "\(model.signals[name] == nil)" else {
-                throw APICluster.Failure("the signal got \(response.text)")
+                throw APICluster.Failure("sending the signal returned \(response.text)")
             }
             model.signals[name] = model.signals[name] ?? value
         case .cancelTask, .cancelWorkflow, .cancelQueue, .cancelSignals: return try cancel(action)

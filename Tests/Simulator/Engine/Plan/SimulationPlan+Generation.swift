@@ -8,7 +8,7 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: seed, for: "faults of the run")
         let kinds = FaultKind.allCases.filter { $0.weight > 0 }.filter { hasRedis || !$0.needsRedis }
             .filter { nodes > 1 || $0 == .crash }
-            .filter { options["apart"] == 1 || !$0.needsSeparateMachines }
+            .filter { options["separate-machines"] == 1 || !$0.needsSeparateMachines }
         let choices = kinds.map { (value: $0, weight: options[$0.rawValue]) }
         guard choices.contains(where: { $0.weight > 0 }), faultMilliseconds > 1000 else { return }
         let expected = options["intensity"] * faultMilliseconds / 600_000
@@ -113,7 +113,7 @@ extension SimulationPlan {
                 operations.append(operation)
             }
         }
-        let lookups = options["looks"] * time / 60_000
+        let lookups = options["lookups"] * time / 60_000
         let kinds: [(value: Operation.Kind, weight: Int)] = [(.lookup, 10), (.wait, 5), (.cancel, 4), (.status, 1)]
         for _ in 0..<lookups { operations.append(drawOperation(random.pick(kinds), time, &random)) }
         work += drawLargeBatches()
@@ -138,7 +138,7 @@ extension SimulationPlan {
     /// Adds more tasks, dead letters and keys at once than fit in one record or message. Returns the run time of these
     /// tasks in seconds.
     private mutating func drawLargeBatches() -> Double {
-        guard options["step"] == Limits.tasksPerStep else { return 0 }
+        guard options["tasks-per-step"] == Limits.tasksPerStep else { return 0 }
         var random = SeededGenerator(seed: seed, for: "crowds of the run")
         let count = Limits.partCount + 200
         for (style, hasKeys) in [(TaskStyle.failsPermanently, false), (.quick, true)] {
@@ -163,7 +163,7 @@ extension SimulationPlan {
         let kinds: [(value: Operation.Kind, weight: Int)] = [
             (.change, 8), (.retry, 6), (.diagnosis, 4), (.bulkChange, 1), (.purge, 1),
         ]
-        for _ in 0..<options["wishes"] * time / 60_000 {
+        for _ in 0..<options["changes"] * time / 60_000 {
             operations.append(drawOperation(random.pick(kinds), time, &random))
         }
         var others = SeededGenerator(seed: seed, for: "workflows of the run")
@@ -175,14 +175,14 @@ extension SimulationPlan {
     /// Adds bulk cancellations. There are few, because cancelled tasks do not exercise completion.
     private mutating func drawBulkCancels(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "recalls of the run")
-        for _ in 0..<(options["wishes"] * time / 60_000 + 19) / 20 {
+        for _ in 0..<(options["changes"] * time / 60_000 + 19) / 20 {
             operations.append(drawOperation(.bulkCancel, time, &random))
         }
     }
 
     private mutating func drawLists(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "lists of the run")
-        for _ in 0..<(options["looks"] * time / 60_000 + 3) / 4 {
+        for _ in 0..<(options["lookups"] * time / 60_000 + 3) / 4 {
             operations.append(drawOperation(.list, time, &random))
         }
     }
@@ -190,7 +190,7 @@ extension SimulationPlan {
     /// Adds at most two backups, because each backup reads all tasks.
     private mutating func drawBackups(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "backups of the run")
-        for _ in 0..<min(2, options["looks"]) { operations.append(drawOperation(.export, time, &random)) }
+        for _ in 0..<min(2, options["lookups"]) { operations.append(drawOperation(.export, time, &random)) }
     }
 
     private mutating func drawKeyedSubmissions(_ time: Int) {
@@ -234,7 +234,7 @@ extension SimulationPlan {
     /// numbers identify their tasks.
     private mutating func drawScenarios(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "errands of the run")
-        for _ in 0..<options["errands"] * time / 60_000 {
+        for _ in 0..<options["scenarios"] * time / 60_000 {
             var operation = drawOperation(.scenario, time, &random)
             operation.number = operations.count
             operations.append(operation)
@@ -243,7 +243,7 @@ extension SimulationPlan {
 
     private mutating func drawEarlierStateQueries(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "pasts of the run")
-        for _ in 0..<options["pasts"] * time / 60_000 { operations.append(drawOperation(.earlierState, time, &random)) }
+        for _ in 0..<options["history-queries"] * time / 60_000 { operations.append(drawOperation(.earlierState, time, &random)) }
     }
 
     /// Adds submissions to a node just after the node is isolated. The node's permit stays valid for a while, and its

@@ -33,7 +33,7 @@ package struct SimulationPlan: Sendable {
         options = PlanOptions(seed: seed, forced: forced)
         nodes = options["nodes"]
         let total = options["seconds"] * 1000
-        faultMilliseconds = total * options["share"] / 100
+        faultMilliseconds = total * options["fault-percent"] / 100
         healedMilliseconds = total - faultMilliseconds
         drawFaults()
         drawOperations()
@@ -42,13 +42,13 @@ package struct SimulationPlan: Sendable {
 
     package var copies: Int { options["copies"] }
     package var hasRedis: Bool { options["redis"] == 1 }
-    package var allowsDataLoss: Bool { options["beyond"] == 1 }
+    package var allowsDataLoss: Bool { options["data-loss"] == 1 }
 
     /// The options, the faults and the number of operations, as lines of text.
     package var description: [String] {
         ["options: " + options.lines.joined(separator: " ")]
             + [
-                "\(faults.count) faults in \(Fault.formatSeconds(faultMilliseconds)), then \(Fault.formatSeconds(healedMilliseconds)) without:"
+                "\(faults.count) faults in \(Fault.formatSeconds(faultMilliseconds)), followed by \(Fault.formatSeconds(healedMilliseconds)) without faults:"
             ]
             + faults.map { "  " + $0.description }
             + ["\(operations.count) operations, \(operations.reduce(0) { $0 + $1.count }) tasks"]
@@ -238,25 +238,25 @@ package struct PlanSettings: Sendable {
     package init(_ arguments: [String]) throws(ParseError) {
         for argument in arguments {
             guard let sign = argument.firstIndex(of: "=") else {
-                throw ParseError(description: "\"\(argument)\": write name=value")
+                throw ParseError(description: "\"\(argument)\": expected name=value")
             }
             let name = String(argument[..<sign])
             let text = String(argument[argument.index(after: sign)...])
             if PlanFilter.names.contains(name) {
                 guard filter.set(name, text) else {
                     throw ParseError(
-                        description: "\(name) cannot be \"\(text)\": write numbers, such as 1,4-7 or 120000")
+                        description: "invalid value \"\(text)\" for \(name): expected numbers, such as 1,4-7 or 120000")
                 }
                 continue
             }
             guard let option = PlanOption.named(name) else {
                 let nearest = nearestName(to: name, among: PlanOption.all.map(\.name) + PlanFilter.names)
                 throw ParseError(
-                    description: "there is no option \"\(name)\"" + (nearest.map { ": is \($0) meant?" } ?? ""))
+                    description: "unknown option \"\(name)\"" + (nearest.map { "; did you mean \($0)?" } ?? ""))
             }
             guard let value = option.parseValue(text) else {
                 let known = option.names.isEmpty ? "\(option.range)" : option.names.joined(separator: ", ")
-                throw ParseError(description: "\(name) cannot be \"\(text)\": it is one of \(known)")
+                throw ParseError(description: "invalid value \"\(text)\" for \(name): expected one of \(known)")
             }
             forced[name] = value
         }

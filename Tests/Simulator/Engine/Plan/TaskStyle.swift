@@ -3,33 +3,33 @@ import ApusTaskLedger
 
 /// The behavior of a simulated task. The raw values are the option names on the command line.
 package enum TaskStyle: String, CaseIterable, Sendable {
-    case quick = "brief"
+    case quick
     case flaky
     case failing
-    case failsPermanently = "hopeless"
+    case failsPermanently = "permanent-failure"
     case long
     case once
     case delayed
     case expiring
     case hanging
-    case ignoresCancellation = "stubborn"
+    case ignoresCancellation = "ignores-cancel"
     case poison
     case dependent
 
     var meaning: String {
         switch self {
-        case .quick: "completes soon"
+        case .quick: "completes quickly"
         case .flaky: "fails a few times, then completes"
-        case .failing: "fails as often as it is tried"
-        case .failsPermanently: "fails, and says that no retry helps"
-        case .long: "takes seconds"
-        case .once: "at_most_once"
-        case .delayed: "may not start before some time"
-        case .expiring: "may not start after some time"
-        case .hanging: "never ends by itself"
-        case .ignoresCancellation: "does not listen when it is told to end"
-        case .poison: "takes its node's process down"
-        case .dependent: "waits for tasks that were accepted before"
+        case .failing: "fails on every attempt"
+        case .failsPermanently: "fails with a non-retryable error"
+        case .long: "runs for seconds"
+        case .once: "runs at most once"
+        case .delayed: "has a start delay"
+        case .expiring: "expires unless it starts in time"
+        case .hanging: "never finishes unless cancelled"
+        case .ignoresCancellation: "ignores cancellation"
+        case .poison: "crashes its node"
+        case .dependent: "depends on earlier tasks"
         }
     }
 

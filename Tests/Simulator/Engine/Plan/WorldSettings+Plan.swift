@@ -8,12 +8,12 @@ extension SimulationPlan {
 extension WorldSettings {
     mutating func apply(_ options: PlanOptions) {
         slots = options["slots"]
-        maxQueued = options["room"]
-        if options["keyroom"] > 0 { maxKeyBytes = options["keyroom"] }
-        retention.cachedOutcomes = options["kept"]
-        retention.retryableWorkflowTasks = options["mendable"]
-        spareLedgers = options["spare"]
-        tasksPerStep = options["step"]
+        maxQueued = options["max-queued"]
+        if options["key-bytes"] > 0 { maxKeyBytes = options["key-bytes"] }
+        retention.cachedOutcomes = options["cached-outcomes"]
+        retention.retryableWorkflowTasks = options["retryable-tasks"]
+        spareLedgers = options["spare-ledgers"]
+        tasksPerStep = options["tasks-per-step"]
         copies = UInt8(options["copies"])
         hasRedis = options["redis"] == 1
         sync = [.always, .interval(.milliseconds(200)), .never][options["sync"]]
@@ -22,17 +22,17 @@ extension WorldSettings {
         network.path.latency = .microseconds(Int64(options["latency"]))
         network.path.jitter = network.path.latency * options["jitter"] / 100
         network.path.loss = Double(options["loss"]) / 1000
-        network.path.duplication = Double(options["copying"]) / 1000
-        network.path.reordering = Double(options["overtaking"]) / 1000
+        network.path.duplication = Double(options["duplication"]) / 1000
+        network.path.reordering = Double(options["reorder"]) / 1000
         disk.syncLatency = .microseconds(Int64(options["disk"]))
         disk.jitter = disk.syncLatency / 2
         drift = Double(options["drift"]) / 1_000_000
         yieldChance = Double(options["yield"]) / 1000
-        usesSeparateMachines = options["apart"] == 1
-        hasClusterKey = options["sealed"] == 1
+        usesSeparateMachines = options["separate-machines"] == 1
+        hasClusterKey = options["cluster-key"] == 1
         // A few expensive tasks normally stand in for thousands. A run that really has thousands of tasks needs no
         // extra cost.
-        stepCost = options["step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["heft"]))
+        stepCost = options["tasks-per-step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["step-cost"]))
         nodeWithoutRareType = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil
     }
 }

@@ -46,7 +46,7 @@ package struct Shrinker {
             guard stillFails(smaller, extra) else { break }
         }
         for plain in [
-            "loss=0", "copying=0", "overtaking=0", "yield=0", "drift=0", "latency=60", "disk=80", "jitter=10",
+            "loss=0", "duplication=0", "reorder=0", "yield=0", "drift=0", "latency=60", "disk=80", "jitter=10",
         ] {
             let name = plain.prefix { $0 != "=" }
             if !fixed.contains(where: { $0.hasPrefix(name + "=") }) { _ = stillFails(filter, extra + [plain]) }

@@ -187,7 +187,7 @@ package final class SimulationRun: @unchecked Sendable {
         let crashCount = world.observations.runs(of: run.task).count { $0.end == .interrupted }
         // Allow two extra crashes, because a crash before the start is recorded anywhere is not blamed on the task.
         if crashCount > Int(Limits.poisonInterruptions) + 2 {
-            recordViolation(Violation(.endlessPoison, "\(run.task) has taken \(crashCount) nodes down", at: world.now))
+            recordViolation(Violation(.endlessPoison, "\(run.task) has crashed \(crashCount) nodes", at: world.now))
         }
         world.after(injector.poisonDelay(of: run.task)) { [self] in
             if world.observations.runs.contains(where: { $0.task == run.task && $0.token == run.token && $0.end == nil }
@@ -222,11 +222,11 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(checkStepLength())
         }
         repeatEvery(.seconds(2)) { [self] in recordViolation(inspector.checkDerivedState()) }
-        guard plan.options["early"] == 0 else { return }
+        guard plan.options["early-faults"] == 0 else { return }
         pollUntilFormed()
         let isFormed = advanceTime(until: { hasCompleteView }, atMost: Self.formationTimeout)
         if !isFormed, violation == nil {
-            recordViolation(Violation(.notFormed, finalChecker.viewDisagreement ?? "it was not noticed", at: world.now))
+            recordViolation(Violation(.notFormed, finalChecker.viewDisagreement ?? "the cluster formed after the last poll", at: world.now))
         }
         hasCompleteView = true
     }
@@ -237,7 +237,7 @@ package final class SimulationRun: @unchecked Sendable {
         guard longest.tasks > limit else { return nil }
         return Violation(
             .longStep,
-            "node \(longest.node) has gone through \(longest.tasks) tasks in one step; \(world.settings.tasksPerStep) are meant",
+            "node \(longest.node) processed \(longest.tasks) tasks in one step, but the target is \(world.settings.tasksPerStep)",
             at: world.now)
     }
 
@@ -277,7 +277,7 @@ package final class SimulationRun: @unchecked Sendable {
             if healthyAt == nil, violation == nil, finalChecker.viewDisagreement == nil { healthyAt = world.now }
         }
         repeatEvery(.seconds(10)) { [self] in recoverLostQuorum() }
-        if plan.options["errands"] > 0 {
+        if plan.options["scenarios"] > 0 {
             world.after(.milliseconds(Int64(plan.healedMilliseconds) / 3)) { [self] in
                 repeatEvery(.seconds(3)) { [self] in scenarioClients?.finishWaitingTasks() }
             }
@@ -373,7 +373,7 @@ package final class SimulationRun: @unchecked Sendable {
         node.call {
             "\(await $0.admin.forceRecovery(abandoningLedgers: false))"
         } _: { [eventLog, world] outcome in
-            eventLog.record(world.now, "apus recover at node \(node.index): \(outcome ?? "no answer")")
+            eventLog.record(world.now, "apus recover at node \(node.index): \(outcome ?? "no response")")
         }
     }
 
@@ -400,7 +400,7 @@ package final class SimulationRun: @unchecked Sendable {
     }
 
     private var finalChecker: FinalChecker {
-        guard let clients else { preconditionFailure("a run is wired before it is judged") }
+        guard let clients else { preconditionFailure("connectObservers() must run before the final checks") }
         return FinalChecker(
             world: world, groundTruth: groundTruth, inspector: inspector, submissions: submissions,
             responseChecker: responseChecker,
@@ -418,7 +418,7 @@ package final class SimulationRun: @unchecked Sendable {
             until: {
                 if violation != nil || runChecker.firstViolation != nil { return true }
                 if world.eventCount > budget {
-                    recordViolation(Violation(.hung, "\(world.eventCount) events, and no end", at: world.now))
+                    recordViolation(Violation(.hung, "the event budget was exhausted after \(world.eventCount) events", at: world.now))
                     return true
                 }
                 holds = condition()
@@ -470,42 +470,42 @@ package final class SimulationRun: @unchecked Sendable {
         report.worstGap = gaps.longestSeconds
         guard let counters = clients?.counters else { return report }
         report.counts = [
-            "tasks": counters.accepted, "submissions refused": counters.rejected, "unconfirmed": counters.unconfirmed,
-            "unanswered": counters.withoutResponse, "lookups": counters.lookups,
+            "tasks": counters.accepted, "submissions rejected": counters.rejected, "unconfirmed": counters.unconfirmed,
+            "without response": counters.withoutResponse, "lookups": counters.lookups,
             "lookups unavailable": counters.unavailable,
             "runs": runChecker.runCount, "priority checks": runChecker.priorityChecks,
-            "tasks that workers left to others": orderChecker.checkCount, "views": groundTruth.viewCount,
-            "takeovers": groundTruth.failoverCount,
-            "starts of nodes": world.nodes.reduce(0) { $0 + $1.startCount },
-            "lemma checks": inspector.replicaCheckCount,
+            "worker order checks": orderChecker.checkCount, "views": groundTruth.viewCount,
+            "failovers": groundTruth.failoverCount,
+            "node starts": world.nodes.reduce(0) { $0 + $1.startCount },
+            "replica checks": inspector.replicaCheckCount,
             "entries": inspector.entryCount, "receipts": responseChecker.receiptCount,
-            "outcomes told": responseChecker.outcomeCount,
-            "changes of settings": counters.settings, "of them done": counters.settingsDone,
-            "starts while some queue is paused": runChecker.startsDuringAnyPause,
-            "starts of limited queues": queueChecker.limitedStarts,
-            "starts of queues that were paused": queueChecker.pausedStarts,
-            "pauses that were certain": queueChecker.confirmedPauses,
-            "changes of schedules": counters.schedules, "schedules set": counters.schedulesDone,
+            "outcomes reported": responseChecker.outcomeCount,
+            "settings changes": counters.settings, "settings changes applied": counters.settingsDone,
+            "starts during any pause": runChecker.startsDuringAnyPause,
+            "starts in limited queues": queueChecker.limitedStarts,
+            "starts in paused queues": queueChecker.pausedStarts,
+            "pauses confirmed": queueChecker.confirmedPauses,
+            "schedule changes": counters.schedules, "schedule changes applied": counters.schedulesDone,
             "callbacks": world.observations.callbacks.count, "firings": submissions.schedules.firings,
-            "firings that had to be": scheduleChecker.checkCount,
-            "changes of subscriptions": counters.subscriptions, "messages": counters.messages,
-            "tasks of messages": submissions.topics.taskCount,
-            "additions to workflows": world.observations.additions.count + submissions.workflows.additions.count,
-            "questions for the past": counters.earlierStateQueries,
-            "states in the past": responseChecker.earlierStateCount,
-            "states in the past of quiet times": responseChecker.faultFreeEarlierStateCount,
-            "pulses": responseChecker.liveStatsChecker.checkCount,
-            "lists of tasks": counters.completeLists, "lines of the register": archiveChecker?.lines.count ?? 0,
+            "firing checks": scheduleChecker.checkCount,
+            "subscription changes": counters.subscriptions, "messages": counters.messages,
+            "message tasks": submissions.topics.taskCount,
+            "workflow additions": world.observations.additions.count + submissions.workflows.additions.count,
+            "earlier-state queries": counters.earlierStateQueries,
+            "earlier states": responseChecker.earlierStateCount,
+            "fault-free earlier states": responseChecker.faultFreeEarlierStateCount,
+            "live stats checks": responseChecker.liveStatsChecker.checkCount,
+            "task lists": counters.completeLists, "archive records": archiveChecker?.lines.count ?? 0,
             "backups": counters.backups,
-            "completed in the history": archiveChecker?.completed ?? 0,
-            "outcomes of workers": workers?.finished ?? 0, "large results": world.largeResultCount,
-            "errands judged": checkedScenarioTasks,
-            "requests with unique keys": scenarioClients?.sent.requests.values.count { $0.acceptedAt != nil } ?? 0,
-            "answers recorded": scenarioClients?.sent.completions.count { $0.isRecorded == true } ?? 0,
-            "attempts that waited": world.observations.runs.count { $0.end == .suspended },
-            "workflows mended": scenarioClients?.sent.workflows.values.reduce(0) { $0 + $1.retriesConfirmed } ?? 0,
+            "completions in history": archiveChecker?.completed ?? 0,
+            "worker outcomes": workers?.finished ?? 0, "large results": world.largeResultCount,
+            "scenario tasks checked": checkedScenarioTasks,
+            "unique-key requests": scenarioClients?.sent.requests.values.count { $0.acceptedAt != nil } ?? 0,
+            "external completions": scenarioClients?.sent.completions.count { $0.isRecorded == true } ?? 0,
+            "attempts suspended": world.observations.runs.count { $0.end == .suspended },
+            "workflows retried": scenarioClients?.sent.workflows.values.reduce(0) { $0 + $1.retriesConfirmed } ?? 0,
             "ledgers destroyed": groundTruth.exemptLedgers.count,
-            "recoveries by an operator": recoveries, "copies given up by an operator": giveUpCount,
+            "forced recoveries": recoveries, "recoveries with --give-up": giveUpCount,
         ]
         return report
     }

@@ -14,7 +14,7 @@ extension Clients {
     private func fetchBackupPage(after cursor: String?, at node: Int, _ checker: ExportChecker) {
         guard world.now - checker.began < Self.backupTimeout else { return }
         guard isReachable(node) else { return retryBackupPage(after: cursor, failedAt: node, checker) }
-        call("a page of a backup", at: node) { service -> BackupPage? in
+        call("a backup page request", at: node) { service -> BackupPage? in
             // Dropped: after any error, the client tries the next node.
             try? await service.backups.exportBackup(after: cursor, onlySettings: false)
         } _: { [self] response in

@@ -44,7 +44,7 @@ extension Clients {
         counters.taskChanges += 1
         submissions.recordChangeRequest(change, for: id, at: world.now)
         let requestedAt = world.now
-        call("a wish for \(id)", at: node) {
+        call("a change of \(id)", at: node) {
             await $0.result { try await $0.tasks.applyChange(change, to: id) }
         } _: { [self] response in
             guard let response else { return }
@@ -65,7 +65,7 @@ extension Clients {
         counters.taskChanges += 1
         submissions.recordBulkChangeRequest(bulkChange, at: world.now)
         let requestedAt = world.now
-        call("a sweep", at: node) {
+        call("a bulk change", at: node) {
             await $0.deadLetters.changeDeadLetters(bulkChange)
         } _: { [self] response in
             guard let response else { return }
@@ -89,7 +89,7 @@ extension Clients {
         counters.taskChanges += 1
         submissions.recordCancelRequest(allOf: customer, at: world.now)
         let requestedAt = world.now
-        call("a recall", at: node) {
+        call("a bulk cancellation", at: node) {
             await $0.tasks.cancelAll(query, isDryRun: false)
         } _: { [self] response in
             guard let response else { return }
@@ -114,7 +114,7 @@ extension Clients {
         query.labels = [TaskSpec.Label(key: PlannedTask.customerKey, value: customer)]
         query.limit = Limits.pageTasks
         let requestedAt = world.now
-        call("a list", at: operation.node) { [query] in
+        call("a task listing", at: operation.node) { [query] in
             await $0.tasks.tasks(matching: query)
         } _: { [self] response in
             guard let response else { return }
@@ -125,7 +125,7 @@ extension Clients {
 
     private func requestDiagnosis(of id: TaskID, at node: Int) {
         let requestedAt = world.now
-        call("the story of \(id)", at: node) {
+        call("a diagnosis of \(id)", at: node) {
             await $0.result { try await $0.tasks.diagnosis(of: id) }
         } _: { [self] response in
             if let response { report(.diagnosis(id, response, by: node, requestedAt: requestedAt)) }
@@ -146,7 +146,7 @@ extension Clients {
             : world.now - .milliseconds(Int64(offsetMilliseconds))
         let requestedAt = world.now
         counters.earlierStateQueries += 1
-        call("the past of \(id)", at: operation.node) {
+        call("an earlier-state query for \(id)", at: operation.node) {
             await $0.result { try await $0.tasks.task(id, at: VirtualClock.trueTimestamp(at)) }
         } _: { [self] response in
             if let response {

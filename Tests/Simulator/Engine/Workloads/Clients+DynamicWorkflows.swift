@@ -7,7 +7,7 @@ extension Clients {
     /// Makes some steps add child steps. Some of these steps then fail, and add the same children again on the retry.
     func makeStepsAddChildren(_ draft: inout WorkflowDraft, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "how a workflow grows")
-        guard draw.chance(plan.options["growing"]) else { return }
+        guard draw.chance(plan.options["dynamic-workflows"]) else { return }
         for index in draft.steps.indices where draw.chance(50) {
             guard var script = HandlerScript(draft.steps[index].spec.payload) else { continue }
             script.children = UInt32.random(in: 1...3, using: &draw)
@@ -20,7 +20,7 @@ extension Clients {
     /// definitely rejected.
     func scheduleWorkflowExtension(_ id: TaskID, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "what clients add to a workflow")
-        guard draw.chance(plan.options["growing"]), draw.chance(50) else { return }
+        guard draw.chance(plan.options["dynamic-workflows"]), draw.chance(50) else { return }
         let steps = (0..<Int.random(in: 1...3, using: &draw)).map { index in
             let length = max(1, UInt32(draw.logUniform(1...500)) * UInt32(plan.workPercent) / 100)
             let spec = TaskSpec(

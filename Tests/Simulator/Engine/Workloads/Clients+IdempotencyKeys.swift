@@ -39,7 +39,7 @@ extension Clients {
         guard let serial = PlannedTask.serial(of: task.spec) else { return }
         submissions.recordSent(serial, task, at: world.now)
         counters.submissions += 1
-        call("a submission under a key", at: node) {
+        call("a submission with an idempotency key", at: node) {
             await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
             if let id = outcomes?.first?.boundTask, !hasSameKey(id, as: task) {
@@ -50,8 +50,8 @@ extension Clients {
                 counters.accepted += 1
                 eventLog.record(
                     world.now,
-                    "node \(node) has \(accepted.owner) accept \(accepted.id) under a key (\(serial))"
-                        + (accepted.isRepeated ? ", again" : ""))
+                    "node \(node): \(accepted.owner) accepts \(accepted.id) with an idempotency key (\(serial))"
+                        + (accepted.isRepeated ? ", repeated" : ""))
                 if let first = submissions.id(of: serial), submissions[first]?.acceptedAt != nil {
                     report(.repeated(first: first, accepted.id, by: node))
                 } else {
@@ -88,7 +88,7 @@ extension Clients {
         let task = plan.keyedTask(of: operation, isConflicting: true)
         guard let other = PlannedTask.serial(of: task.spec) else { return }
         submissions.recordSent(other, task, at: world.now)
-        call("a misuse of a key", at: node) {
+        call("a conflicting use of an idempotency key", at: node) {
             await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
             guard case .accepted(let accepted)? = outcomes?.first else { return }

@@ -15,7 +15,7 @@ extension Clients {
         let draft = makeScheduleDraft(name, &draw)
         submissions.schedules.recordRequest(name)
         counters.schedules += 1
-        call("a schedule", at: operation.node) {
+        call("a schedule change", at: operation.node) {
             await $0.schedules.setSchedule(draft)
         } _: { [self] outcome in
             switch outcome {
@@ -34,7 +34,7 @@ extension Clients {
         let node = Int.random(in: world.nodes.indices, using: &draw)
         world.after(.milliseconds(Int64(draw.logUniform(100...20_000)))) { [self] in
             guard isReachable(node) else { return }
-            call("a look at the schedules", at: node) {
+            call("a schedule listing", at: node) {
                 await $0.schedules.schedules(named: name).count
             } _: { _ in
             }
@@ -56,7 +56,7 @@ extension Clients {
             }
         }
         guard isReachable(node) else { return retry() }
-        call("the end of a schedule", at: node) {
+        call("a schedule deletion", at: node) {
             await $0.settings.changeSettings(.deleteSchedule(name))
         } _: { [self] outcome in
             switch outcome {

@@ -46,11 +46,11 @@ extension Clients {
             name: "t\(operation.salt)", digest: digest, scopes: .read, createdAt: Timestamp(milliseconds: 0))
         guard isReachable(node) else { return }
         counters.settings += 1
-        call("a new token", at: node) {
+        call("an API token creation", at: node) {
             await $0.settings.changeSettings(.addToken(token))
         } _: { [self] outcome in
             guard case .applied? = outcome, isReachable(next) else { return }
-            call("a revocation", at: next) {
+            call("an API token revocation", at: next) {
                 await $0.settings.changeSettings(.revokeToken(token.name))
             } _: { [self] outcome in
                 guard case .applied? = outcome else { return }
@@ -71,7 +71,7 @@ extension Clients {
         let end = Duration.milliseconds(Int64(draw.logUniform(2000...60_000)))
         guard isReachable(node) else { return }
         counters.settings += 1
-        call("a change of settings", at: node) {
+        call("a settings change", at: node) {
             await $0.settings.changeSettings(.type(type, [field]))
         } _: { [self] outcome in
             if case .applied? = outcome { counters.settingsDone += 1 }
@@ -88,7 +88,7 @@ extension Clients {
             world.after(Self.retryDelay) { [self] in revertTypeSetting(type, field, at: next) }
         }
         guard isReachable(node) else { return retry() }
-        call("the end of a setting", at: node) {
+        call("a settings reset", at: node) {
             await $0.settings.changeSettings(.type(type, [field]))
         } _: { outcome in
             if case .applied? = outcome { return }
@@ -112,7 +112,7 @@ extension Clients {
         guard isReachable(node) else { return }
         counters.settings += 1
         let pauseRequest = recordPauseRequest(queue, field)
-        call("a change of settings", at: node) {
+        call("a settings change", at: node) {
             await $0.settings.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)
@@ -137,7 +137,7 @@ extension Clients {
             return
         }
         let pauseRequest = recordPauseRequest(queue, field)
-        call("the end of a setting", at: node) {
+        call("a settings reset", at: node) {
             await $0.settings.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)

@@ -36,7 +36,7 @@ extension Clients {
             eventLog.record(
                 world.now,
                 "node \(operation.node): \(name) is "
-                    + (subscribed.map { "for \($0.pattern.text), version \(version)" } ?? "ended"))
+                    + (subscribed.map { "subscribed to \($0.pattern.text), version \(version)" } ?? "ended"))
         }
     }
 
@@ -141,7 +141,7 @@ extension Clients {
         world.after(.milliseconds(Int64(draw.logUniform(10...60_000)))) { [self] in
             guard isReachable(node) else { return }
             let requestedAt = world.now
-            call("a look at the message \(id)", at: node) {
+            call("a lookup of the message \(id)", at: node) {
                 await $0.result { try await $0.workflows.workflow(id) }
             } _: { [self] lookup in
                 if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }

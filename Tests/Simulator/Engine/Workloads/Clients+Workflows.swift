@@ -46,7 +46,7 @@ extension Clients {
                 eventLog.record(world.now, "node \(node) accepts the workflow \(id) of \(draft.steps.count) steps")
                 handleWorkflowAccepted(id, after: first, operation, at: node)
             case .repeated(let id):
-                eventLog.record(world.now, "node \(node) has the workflow \(id) already")
+                eventLog.record(world.now, "node \(node) already has the workflow \(id)")
                 handleWorkflowAccepted(id, after: first, operation, at: node)
             case .rejected(.unconfirmed, _) where !isKeyed, nil where !isKeyed: break
             case .rejected, .unknownTaskTypes, nil: retry()
@@ -69,7 +69,7 @@ extension Clients {
             world.after(.milliseconds(Int64(draw.logUniform(100...60_000)))) { [self] in
                 guard isReachable(node) else { return }
                 let requestedAt = world.now
-                call("a look at the workflow \(id)", at: node) {
+                call("a lookup of the workflow \(id)", at: node) {
                     await $0.result { try await $0.workflows.workflow(id) }
                 } _: { [self] lookup in
                     if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }

@@ -263,7 +263,7 @@ final class Clients: @unchecked Sendable {
         eventLog.record(
             world.now,
             "node \(node) accepts \(count) of \(serials.count) tasks (\(serials.first ?? ""))"
-                + (first.map { ", first \($0)" } ?? "") + (rejected > 0 ? ", refuses \(rejected)" : ""))
+                + (first.map { ", first \($0)" } ?? "") + (rejected > 0 ? ", rejects \(rejected)" : ""))
         if !accepted.isEmpty { report(.accepted(accepted, by: node)) }
         if rejected == serials.count { retrySubmission(operation, after: node, attempt: attempt) }
         if operation.kind == .submitAndWait, let task = accepted.first {
@@ -317,7 +317,7 @@ final class Clients: @unchecked Sendable {
 
     private func requestStatus(_ node: Int) {
         guard isReachable(node) else { return }
-        call("a status", at: node) {
+        call("a status request", at: node) {
             await $0.monitoring.clusterReport()
         } _: { [self] cluster in
             if let cluster { report(.status(cluster)) }
@@ -327,17 +327,17 @@ final class Clients: @unchecked Sendable {
 
     private func requestLiveStats(_ node: Int) {
         guard isReachable(node) else { return }
-        call("the past", at: node) {
+        call("a metrics history request", at: node) {
             await $0.monitoring.recentSamples(seconds: Limits.statsSamples)
         } _: { [self] history in
             guard let history, isReachable(node) else { return }
             let requestedAt = world.now
-            call("a pulse", at: node) {
+            call("a live stats request", at: node) {
                 await $0.monitoring.liveStats()
             } _: { [self] liveStats in
                 if let liveStats { report(.liveStats(liveStats, history: history, requestedAt: requestedAt)) }
                 guard isReachable(node) else { return }
-                call("what is wrong", at: node) { service in
+                call("an alerts request", at: node) { service in
                     (await service.deadLetters.errorGroups(matching: TaskQuery()), await service.monitoring.alerts())
                 } _: { _ in
                 }

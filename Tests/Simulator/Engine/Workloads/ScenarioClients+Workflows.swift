@@ -43,7 +43,7 @@ extension ScenarioClients {
     /// immediately.
     func submitNestedWorkflow(_ number: Int) {
         // The nested workflow needs an idempotency key, and would wait a day for key capacity.
-        guard plan.options["keyroom"] == 0 else { return }
+        guard plan.options["key-bytes"] == 0 else { return }
         let steps = (0..<2).map { _ in
             let payload = String(
                 decoding: makeScenarioTask(random.chance(15) ? .failsPermanently : .completes).payload, as: UTF8.self)
@@ -118,7 +118,7 @@ extension ScenarioClients {
 
     /// Adds the second part of a workflow, and then completes the gate step to signal that no more steps follow.
     private func extendWorkflow(_ root: TaskID, _ steps: [WorkflowDraft.Step], gate: TaskID) {
-        call("more for \(root)", within: 3000) {
+        call("an extension of \(root)", within: 3000) {
             await $0.result { try await $0.workflows.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
         } _: { [self] outcome in
             if case .success(.accepted(let ids))? = outcome { sent.accepted += ids }
@@ -134,7 +134,7 @@ extension ScenarioClients {
         let payloads = refs.map { NewPayload(ref: $0, payload: makeScenarioTask().payload) }
         sent.workflows[root, default: .init()].retriesRequested += 1
         world.after(.milliseconds(300)) { [self] in
-            call("the mending of \(root)", within: 8000) {
+            call("a retry of \(root)", within: 8000) {
                 await $0.result { try await $0.tasks.applyChange(.retryWithPayloads(payloads), to: root) }
             } _: { [self] outcome in
                 guard case .success(.applied)? = outcome else { return retryWorkflow(root, broken, tries: tries - 1) }

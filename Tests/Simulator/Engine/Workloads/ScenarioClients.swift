@@ -54,7 +54,7 @@ final class ScenarioClients: @unchecked Sendable {
         world.after(.milliseconds(Int64(random.logUniform(1...delay) - 1))) { [self] in
             let node = world.nodes.indices.filter(clients.isReachable).randomElement(using: &random) ?? 0
             clients.call(what, at: node, body) { [self] value in
-                clients.eventLog.record(world.now, "node \(node) answers \(what): \("\(value as Any)".prefix(160))")
+                clients.eventLog.record(world.now, "node \(node) responds to \(what): \("\(value as Any)".prefix(160))")
                 completion(value)
             }
         }
@@ -76,7 +76,7 @@ final class ScenarioClients: @unchecked Sendable {
     /// Submits a task once, and calls `next` if the task is acknowledged. Without a response, the task may or may not
     /// exist.
     func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
-        call("an errand", within: delay) {
+        call("a scenario task submission", within: delay) {
             await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             guard case .accepted(let task)?? = outcome else { return }
@@ -123,7 +123,7 @@ final class ScenarioClients: @unchecked Sendable {
             if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
             // A request without an idempotency key leaves a marker whose size the home only estimates, so runs with a
             // key limit always send a key.
-            if random.chance(50) || plan.options["keyroom"] > 0 {
+            if random.chance(50) || plan.options["key-bytes"] > 0 {
                 spec.idempotency = TaskSpec.Idempotency(
                     key: "errand \(scenarioTask.number)", body: BodyDigest(high: 1, low: 2))
             }
@@ -136,7 +136,7 @@ final class ScenarioClients: @unchecked Sendable {
     /// and sometimes afterwards.
     private func sendUniqueKeyRequest(_ spec: TaskSpec, _ number: Int, attempt: Int) {
         guard attempt < Clients.maxAttempts else { return }
-        call("the request \(number)", within: 4000) {
+        call("request \(number)", within: 4000) {
             await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             switch outcome ?? nil {
@@ -191,7 +191,7 @@ final class ScenarioClients: @unchecked Sendable {
         let isFailure = mayFail && random.chance(20)
         let (place, value) = registerCompletion(for: signal.map { .signal($0) } ?? .task(id), isFailure: isFailure)
         let failure = TaskFailure(type: SubmittedScenarios.declined, message: "the client says so", isRetryable: false)
-        call("the answer to \(id)", within: delay) {
+        call("the external completion of \(id)", within: delay) {
             await $0.result {
                 try await $0.tasks.completeExternally(id, with: isFailure ? .failure(failure) : .value(value))
             }
@@ -211,7 +211,7 @@ final class ScenarioClients: @unchecked Sendable {
     /// Returns nil if key capacity is limited, because a signal uses capacity when its value arrives, even beyond the
     /// limit.
     func scheduleSignal() -> String? {
-        guard plan.options["keyroom"] == 0 else { return nil }
+        guard plan.options["key-bytes"] == 0 else { return nil }
         if random.chance(25), case .signal(let name)? = sent.completions.randomElement(using: &random)?.target {
             return name
         }

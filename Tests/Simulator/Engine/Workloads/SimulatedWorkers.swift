@@ -35,7 +35,6 @@ final class SimulatedWorkers: @unchecked Sendable {
 
     private let world: World
     private let eventLog: EventLog
-    private let faultTime: Duration
     private var random: SeededGenerator
     private var workers: [Worker] = []
     private var isHealed = false
@@ -44,7 +43,6 @@ final class SimulatedWorkers: @unchecked Sendable {
     init(_ plan: SimulationPlan, world: World, eventLog: EventLog) {
         self.world = world
         self.eventLog = eventLog
-        faultTime = .milliseconds(Int64(plan.faultMilliseconds))
         random = SeededGenerator(seed: plan.seed, for: "workers")
         for number in 0..<plan.options["workers"] {
             workers.append(
@@ -69,7 +67,7 @@ final class SimulatedWorkers: @unchecked Sendable {
 
     private func name(_ index: Int) -> NodeName {
         guard let name = NodeName("w\(index)-\(workers[index].incarnation)") else {
-            preconditionFailure("w0-0 is a name")
+            preconditionFailure("invalid worker name")
         }
         return name
     }

@@ -12,7 +12,7 @@ enum GlobalPoolGuard {
     private typealias Hook = @convention(thin) (UnownedJob, Original) -> Void
     private static let key: pthread_key_t = {
         var key = pthread_key_t()
-        precondition(pthread_key_create(&key, nil) == 0, "The system refused a thread-specific key.")
+        precondition(pthread_key_create(&key, nil) == 0, "Cannot create a thread-specific key.")
         return key
     }()
 
@@ -38,6 +38,6 @@ enum GlobalPoolGuard {
     private static func assertNotSimulating() {
         precondition(
             pthread_getspecific(key) == nil,
-            "A task of the simulation has escaped to the global pool: it was started without an executor.")
+            "A simulated task escaped to the global pool, because it was started without an executor.")
     }
 }

@@ -98,7 +98,7 @@ package final class SimulatedNode: @unchecked Sendable {
         self.isForeign = isForeign
         keys = isForeign ? nil : world.keys
         var random = SeededGenerator(seed: seed)
-        guard let name = name ?? NodeName("n\(index + 1)") else { preconditionFailure("n1 is a name") }
+        guard let name = name ?? NodeName("n\(index + 1)") else { preconditionFailure("invalid node name") }
         self.name = name
         disk = VirtualDisk(settings: world.settings.disk, seed: random.next())
         clock = VirtualClock(timeline: world.timeline, maxDrift: world.settings.drift, seed: random.next())
@@ -152,7 +152,7 @@ package final class SimulatedNode: @unchecked Sendable {
     }
 
     private func failStart(_ reason: String, _ process: VirtualProcess) {
-        world.timeline.trace.logText("refuses to start: \(reason)", node: index, at: world.now)
+        world.timeline.trace.logText("fails to start: \(reason)", node: index, at: world.now)
         state = .down(.refused(reason))
         process.markDying()
         process.markDead()
@@ -264,7 +264,7 @@ package final class SimulatedNode: @unchecked Sendable {
         guard process.isAlive else { return }
         world.timeline.schedule(after: .zero) { [self] in
             guard self.process === process else { return }
-            world.timeline.trace.logText("ends: \(reason)", node: index, at: world.now)
+            world.timeline.trace.logText("exits: \(reason)", node: index, at: world.now)
             terminateProcess(.ended(reason), keepsPower: true)
         }
     }
@@ -328,7 +328,7 @@ package final class SimulatedNode: @unchecked Sendable {
     private func assertOutsideProcess() {
         precondition(
             world.timeline.current == nil,
-            "Nodes are not interfered with from within a process: use `World.after` from an observer.")
+            "A node cannot be controlled from inside a process: use `World.after` in an observer.")
     }
 
     // MARK: Termination
@@ -406,7 +406,7 @@ extension ClusterService {
             return .success(try await request(self))
         } catch {
             guard let lookupError = error as? TaskLookupError else {
-                preconditionFailure("a service throws Untold, not \(error)")
+                preconditionFailure("expected a TaskLookupError, got \(error)")
             }
             return .failure(lookupError)
         }

@@ -5,7 +5,7 @@ import Glibc
 enum StepMeter {
     private static let key: pthread_key_t = {
         var key = pthread_key_t()
-        precondition(pthread_key_create(&key, nil) == 0, "The system refused a thread-specific key.")
+        precondition(pthread_key_create(&key, nil) == 0, "Cannot create a thread-specific key.")
         return key
     }()
 

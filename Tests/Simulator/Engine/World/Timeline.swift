@@ -38,7 +38,7 @@ package final class Timeline: @unchecked Sendable {
     func assertThread() {
         precondition(
             pthread_equal(pthread_self(), thread) != 0,
-            "A job of a simulated node came from another thread: some task has escaped to the global pool.")
+            "A simulated node's job was enqueued from another thread: a task has escaped to the global pool.")
     }
 
     // MARK: Scheduling
@@ -71,7 +71,7 @@ package final class Timeline: @unchecked Sendable {
     @discardableResult
     func run(until limit: Instant, _ condition: () -> Bool) -> Bool {
         assertThread()
-        precondition(!isRunning, "A world is not run from within an event.")
+        precondition(!isRunning, "`World.run` must not be called from inside an event.")
         isRunning = true
         GlobalPoolGuard.enterSimulation()
         defer {

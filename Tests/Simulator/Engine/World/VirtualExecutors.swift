@@ -10,7 +10,7 @@ final class VirtualSerialExecutor: SerialExecutor, @unchecked Sendable {
 
     func checkIsolated() {
         precondition(
-            process?.isCurrent == true, "This actor lives on the loop of a simulated node, and nobody is on it.")
+            process?.isCurrent == true, "This actor must run on the event loop of its simulated node.")
     }
 }
 

@@ -125,7 +125,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     /// Schedules a timer at the first whole millisecond of the process's clock after `delay`, plus up to 0.6 ms of
     /// jitter. All timers of one millisecond get the same jitter, so that they keep their order.
     func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
-        precondition(isCurrent, "Only on the loop: hand the call over with `execute`.")
+        precondition(isCurrent, "Must be called on the event loop: use `execute` to get there.")
         return schedule(.timer, after: delay, action)
     }
 
@@ -320,7 +320,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
                 runMetered { run(job) }
                 if isYielding { break }
                 enqueueTurnEndJobs()
-                precondition(head - first < Self.spinLimit, "Node \(index) spins: its jobs beget jobs without end.")
+                precondition(head - first < Self.spinLimit, "Node \(index) is in a livelock: its jobs keep enqueuing more jobs.")
                 if head < jobs.count, timeline.shouldYield() {
                     yield(for: Int64(1000 + timeline.random.next() % 30_000))
                     break
@@ -416,7 +416,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// Runs the remaining jobs and timers of a dying process, so that every waiting Swift task finishes.
     func drainJobs() {
-        precondition(state == .dying, "Only the dying run out.")
+        precondition(state == .dying, "Only a dying process can be drained.")
         GlobalPoolGuard.enterSimulation()
         defer { GlobalPoolGuard.leaveSimulation() }
         var budget = Self.maxDyingJobs
