@@ -15,11 +15,15 @@ struct MutationRun {
     /// options.
     private static let settingsByBug = [
         "outdated-copy-taken": ["queues=4", "settings=20", "load=400", "intensity=90"],
-        "lapsed-leads": ["queues=4", "settings=20", "load=400", "expiring=50", "lookups=300", "changes=0", "intensity=0"],
+        "lapsed-leads": [
+            "queues=4", "settings=20", "load=400", "expiring=50", "lookups=300", "changes=0", "intensity=0",
+        ],
         "inherited-not-counted": ["queues=4", "settings=60", "long=200", "load=80", "crash=1000", "intensity=160"],
         "unwitnessed-starts": ["copies=1", "poison=1", "intensity=20", "load=400"],
         "lent-uninformed": ["queues=4", "settings=20", "crash=1000", "intensity=160", "load=400"],
-        "snapshot-without-tail": ["segment=8192", "load=400", "crash=1000", "intensity=160", "disk=12000", "step-cost=400"],
+        "snapshot-without-tail": [
+            "segment=8192", "load=400", "crash=1000", "intensity=160", "disk=12000", "step-cost=400",
+        ],
         "short-phases": ["latency=150000"],
         "bar-forgotten": ["delaying=1000", "crash=500", "latency=20000", "intensity=600", "load=400"],
         "purge-takes-all": ["changes=20", "queues=4", "failing=200", "permanent-failure=100"],
@@ -31,7 +35,8 @@ struct MutationRun {
             "load=400",
         ],
         "change-told-before-commit": [
-            "changes=100", "load=400", "permanent-failure=200", "delayed=200", "lookups=300", "isolate=1000", "intensity=160",
+            "changes=100", "load=400", "permanent-failure=200", "delayed=200", "lookups=300", "isolate=1000",
+            "intensity=160",
         ],
         "change-holds-here": ["queues=4", "settings=20", "isolate=1000", "pause=300", "intensity=160", "load=80"],
         "settings-unvouched": ["topics=200", "isolate=1000", "intensity=160"],
@@ -71,7 +76,8 @@ struct MutationRun {
         "export-outruns-ledger": ["lookups=20", "load=400", "intensity=5", "power-loss=0"],
         "lists-miss-movers": ["lookups=600", "latency=20000", "leave=1000", "intensity=160"],
         "told-while-resting": [
-            "isolate=1000", "intensity=160", "lookups=1000", "load=80", "long=100", "delayed=100", "separate-machines=1", "nodes=3",
+            "isolate=1000", "intensity=160", "lookups=1000", "load=80", "long=100", "delayed=100",
+            "separate-machines=1", "nodes=3",
         ],
         "once-started-again": ["once=200", "long=100", "crash=1000", "intensity=160", "load=80"],
         "retries-not-counted": ["failing=100"],

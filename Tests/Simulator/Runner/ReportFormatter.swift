@@ -29,10 +29,12 @@ enum ReportFormatter {
             lines += report.lastEvents.suffix(60).map { "  " + $0 }
         }
         let bug = request.bug.map { " (with the planted bug \($0))" } ?? ""
-        lines.append("reproduce\(bug): scripts/simulate --seed \(request.seed) \(request.settings.joined(separator: " "))")
+        lines.append(
+            "reproduce\(bug): scripts/simulate --seed \(request.seed) \(request.settings.joined(separator: " "))")
         if request.settings != original.settings {
             lines.append(
-                "before minimizing: scripts/simulate --seed \(original.seed) \(original.settings.joined(separator: " "))")
+                "before minimizing: scripts/simulate --seed \(original.seed) \(original.settings.joined(separator: " "))"
+            )
         }
         return lines.joined(separator: "\n") + "\n"
     }

@@ -77,7 +77,9 @@ struct CallbackChecker {
             }
             guard !inspector.isExempt(content.id, since: subject.sentAt) else { continue }
             guard subject.url == message.url else {
-                return makeViolation("\(message.url) received the callback of \(content.id), whose callback URL is \(subject.url ?? "not set")")
+                return makeViolation(
+                    "\(message.url) received the callback of \(content.id), whose callback URL is \(subject.url ?? "not set")"
+                )
             }
             let run = TaskRun(task: content.id, run: content.run)
             if let before = reported[run], before.id != id || before.status != content.status {

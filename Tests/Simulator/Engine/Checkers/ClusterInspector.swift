@@ -76,7 +76,8 @@ final class ClusterInspector: @unchecked Sendable {
                     members, by: observer.id, start: node.startCount, at: node.index)
             else { continue }
             return Violation(
-                .memberResurrected, "\(resurrected) is alive on node \(node.index), which had marked it dead or departed",
+                .memberResurrected,
+                "\(resurrected) is alive on node \(node.index), which had marked it dead or departed",
                 at: world.now)
         }
         for node in world.nodes {

@@ -32,7 +32,8 @@ struct CountChecker {
                 }
                 let explained = rows.filter { $0.queue == queue.name }.reduce(0) { $0 + $1.count }
                 guard waiting != explained else { continue }
-                return "reports \(waiting) waiting tasks in \(queue.name) at \(status.node.name), but a wait reason for \(explained)"
+                return
+                    "reports \(waiting) waiting tasks in \(queue.name) at \(status.node.name), but a wait reason for \(explained)"
             }
         }
         return nil

@@ -61,8 +61,12 @@ struct EarlierStateChecker {
             let isBefore = timestamp.milliseconds < end
             let hasEnded =
                 timestamp.milliseconds >= end + 2 * groundTruth.clockError.milliseconds && !wasRecordedLate(run)
-            if state.run < run, hasEnded { return "was in run \(state.run), but a later run was reported as \(reported)" }
-            if state.run > run, isBefore { return "was in run \(state.run), but an earlier run was reported as \(reported)" }
+            if state.run < run, hasEnded {
+                return "was in run \(state.run), but a later run was reported as \(reported)"
+            }
+            if state.run > run, isBefore {
+                return "was in run \(state.run), but an earlier run was reported as \(reported)"
+            }
             guard state.run == run else { continue }
             if hasEnded {
                 let isSame =
@@ -116,7 +120,8 @@ struct EarlierStateChecker {
         // started.
         let isForWorkers = known.task.spec.type == SimulatedWorkers.taskType
         guard isForWorkers || (least...max(least, most + (isBeginning ? 1 : 0))).contains(state.attempt) else {
-            return "was \(describe(state)) with \(state.attempt) attempts started, but \(least) to \(most) were observed"
+            return
+                "was \(describe(state)) with \(state.attempt) attempts started, but \(least) to \(most) were observed"
         }
         let present = runs.first {
             $0.began + Self.lag < certainlyBefore && ($0.ended ?? world.now) > certainlyAfter && !mayHaveTimedOut($0)

@@ -30,11 +30,14 @@ struct FinalChecker {
             guard installed == view else {
                 return "node \(node.index) is in view \(installed?.number ?? 0), but the latest view is \(view.number)"
             }
-            guard isConfirmed else { return "node \(node.index) has not confirmed that its view \(view.number) is current" }
+            guard isConfirmed else {
+                return "node \(node.index) has not confirmed that its view \(view.number) is current"
+            }
         }
         let members = Set(view.members.map(\.id))
         guard members == living else {
-            return "view \(view.number) has the members \(view.members.map(\.id)), but the live nodes are \(living.sorted())"
+            return
+                "view \(view.number) has the members \(view.members.map(\.id)), but the live nodes are \(living.sorted())"
         }
         for ledger in view.ledgers
         where groundTruth.exemptLedgers[ledger.id] == nil || ledger.replicas.contains(where: isMember) {
@@ -82,7 +85,8 @@ struct FinalChecker {
                 } ?? nil
             guard let (ledger, count, task) = open else { continue }
             let cause = node.inspect { $0.waitCause(of: task.id) }.flatMap(\.self)
-            return "\(count) tasks of \(ledger) at node \(node.index) are unfinished: \(task.id) (\(task.spec.type)) is "
+            return
+                "\(count) tasks of \(ledger) at node \(node.index) are unfinished: \(task.id) (\(task.spec.type)) is "
                 + "\(task.status.name), \(cause.map { "\($0)" } ?? "no wait reason"), "
                 + "in \(String(describing: groundTruth.view?.settings.queue(task.spec.queue))), "
                 + "attempt \(task.attempts), \(task.interruptions) interruptions, lease \(task.lease.map { "\($0)" } ?? "none"); "
@@ -216,7 +220,9 @@ struct FinalChecker {
         if let record, record.status == .completed, let token = record.finalToken,
             !world.observations.runs(of: id).contains(where: { $0.token == token && $0.end == .completed })
         {
-            return Violation(.impossibleOutcome, "\(id) was completed under \(token), but no handler completed under that token", at: now)
+            return Violation(
+                .impossibleOutcome, "\(id) was completed under \(token), but no handler completed under that token",
+                at: now)
         }
         return nil
     }

@@ -167,7 +167,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         let saved = before.lazy.filter { $0.hasSaved && $0.token.run > cleared }.map { $0.checkpoint + 1 }.max() ?? 0
         let sent = before.lazy.filter(\.hasRequestedSave).map { $0.checkpoint + 1 }.max() ?? 0
         guard !(saved...max(saved, sent)).contains(run.checkpoint) else { return nil }
-        return "started with checkpoint \(run.checkpoint), but the last saved checkpoint is \(saved) and the last sent is \(sent)"
+        return
+            "started with checkpoint \(run.checkpoint), but the last saved checkpoint is \(saved) and the last sent is \(sent)"
     }
 
     /// Returns why the observed handler runs show that a dependent task must not start yet, or nil if the task may
@@ -204,7 +205,8 @@ final class HandlerRunChecker: @unchecked Sendable {
                     SuspectedViolation(
                         earlier: last, task: id,
                         violation: Violation(
-                            .outOfOrder, "\(what) started while \(id), which has the same ordering key, is running at node \(last.node)",
+                            .outOfOrder,
+                            "\(what) started while \(id), which has the same ordering key, is running at node \(last.node)",
                             at: world.now)))
             }
         }
@@ -294,7 +296,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         // Clocks differ by at most 2%.
         guard waited < .milliseconds(Int64(known.task.spec.delay) * 97 / 100 - 50) else { return nil }
         return Violation(
-            .tooEarly, "\(run.task) started after \(waited.milliseconds) ms of its \(known.task.spec.delay) ms delay", at: world.now)
+            .tooEarly, "\(run.task) started after \(waited.milliseconds) ms of its \(known.task.spec.delay) ms delay",
+            at: world.now)
     }
 
     /// Checks that the node which has just started a run could have had a permit. Must be called from outside the

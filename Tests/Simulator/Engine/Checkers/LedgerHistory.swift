@@ -162,7 +162,7 @@ struct LedgerHistory {
             {
                 return (.conflictingCommits, "\(id) continues with \(entry.position) after \(last.place)")
             }
-            entries.append(Entry(place: entry.position, digest: Self.digest(entry.event)))
+            entries.append(Entry(place: entry.position, digest: entry.event.replicaIndependentHash))
             entryCount += 1
             if let problem = apply(entry) { return (problem.0, "\(id) \(entry.position): \(problem.1)") }
         }
@@ -178,7 +178,7 @@ struct LedgerHistory {
         for sequence in max(held, firstSequence, end > 7 ? end - 7 : 1)...end {
             let mine = entries[Int(sequence - firstSequence)]
             let theirs = copy.recentEntries[Int(sequence - held)]
-            guard theirs.position == mine.place, Self.digest(theirs.event) == mine.digest else {
+            guard theirs.position == mine.place, theirs.event.replicaIndependentHash == mine.digest else {
                 return (
                     .conflictingCommits,
                     "node \(node) committed \(theirs.position) in \(id) where \(mine.place) was already committed: \(theirs.event)"
@@ -273,7 +273,10 @@ struct LedgerHistory {
                 history.lease == token || history.end != nil || history.canFailWithoutLease && history.lease == nil
                     || isLeaseUnknown(id, history)
             else {
-                return (.staleFailure, "\(id) failed under \(token), but the current lease is \(Self.describe(history.lease))")
+                return (
+                    .staleFailure,
+                    "\(id) failed under \(token), but the current lease is \(Self.describe(history.lease))"
+                )
             }
             return recordEnd(&history, id, token, "failed")
         case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _), .suspended(_, let token, _, _, _):
@@ -299,7 +302,10 @@ struct LedgerHistory {
         case .changed:
             // If the task existed when the history was reset, its outcome may never have been committed.
             guard history.lease == nil, history.end == nil || preexisting.contains(id) else {
-                return (.impossibleChange, "\(id) was changed while running or finished; the current lease is \(Self.describe(history.lease))")
+                return (
+                    .impossibleChange,
+                    "\(id) was changed while running or finished; the current lease is \(Self.describe(history.lease))"
+                )
             }
         case .retried(_, let run, _, _, _):
             guard history.end != nil || history.isWorkflow || preexisting.contains(id), run == history.run + 1 else {
@@ -424,100 +430,5 @@ struct LedgerHistory {
         if copy.last.sequence == last.place.sequence { return copy.last == last.place }
         guard let held = copy.recentEntries.first?.position.sequence, held <= last.place.sequence else { return nil }
         return copy.recentEntries[Int(last.place.sequence - held)].position == last.place
-    }
-
-    /// Returns a hash of the event that excludes node-local times.
-    private static func digest(_ event: LedgerEvent) -> UInt64 {
-        var hash: UInt64 = 0xcbf2_9ce4_8422_2325
-        func mix(_ word: UInt64) {
-            hash = (hash ^ word) &* 0x9E37_79B9_7F4A_7C15
-            hash ^= hash >> 29
-        }
-        func mix(_ token: FencingToken) {
-            mix(UInt64(token.run) << 32 | UInt64(token.attempt))
-            mix(token.term.rawValue)
-        }
-        if let task = event.task {
-            mix(task.high)
-            mix(task.low)
-        }
-        switch event {
-        case .accepted(let acceptance):
-            mix(1)
-            mix(UInt64(acceptance.spec.payload.count))
-        case .leased(_, let lease):
-            mix(2)
-            mix(lease.token)
-            mix(lease.holder.generation.rawValue)
-        case .started(_, let token, _, _):
-            mix(3)
-            mix(token)
-        case .checkpointSaved(_, let token, let checkpoint):
-            mix(23)
-            mix(token)
-            for byte in checkpoint { mix(UInt64(byte)) }
-        case .completed(_, let token, let result, _, let at):
-            mix(4)
-            mix(token)
-            mix(UInt64(result.byteCount))
-            mix(UInt64(bitPattern: at.milliseconds))
-        case .failed(_, let token, _, _, let at):
-            mix(5)
-            mix(token)
-            mix(UInt64(bitPattern: at.milliseconds))
-        case .rescheduled(_, let token, _, _, _):
-            mix(6)
-            mix(token)
-        case .interrupted(_, let token, let isBlamed, _):
-            mix(isBlamed ? 7 : 8)
-            mix(token)
-        case .keysBound(let bindings):
-            mix(17)
-            for binding in bindings { mix(binding.task.low) }
-        case .restored: mix(40)
-        case .cancelRequested: mix(9)
-        case .amended(_, let change):
-            mix(24)
-            for byte in change.payload?.bytes ?? [] { mix(UInt64(byte)) }
-        case .suspended(_, let token, _, _, _):
-            mix(25)
-            mix(token)
-        case .released: mix(26)
-        case .cancelled: mix(10)
-        case .expired: mix(11)
-        case .duplicateDiscarded: mix(12)
-        case .evicted: mix(13)
-        case .acceptedTogether(let acceptances):
-            mix(18)
-            for acceptance in acceptances { mix(acceptance.id.low) }
-        case .workflowFailing(_, let step, _):
-            mix(19)
-            mix(step.low)
-        case .workflowEnded(_, let status, _, _, _):
-            mix(20)
-            mix(UInt64(status.rawValue))
-        case .resultMoved(_, let token, let holders):
-            mix(21)
-            mix(token)
-            for holder in holders { mix(holder.store.rawValue) }
-        case .callbackCreated(_, let delivery):
-            mix(22)
-            mix(delivery.id.high)
-            mix(delivery.id.low)
-        case .dependencyEnded(_, let parent, let outcome, _):
-            mix(17)
-            mix(parent.low)
-            mix(UInt64(outcome.end.rawValue))
-            mix(UInt64(outcome.resultBytes))
-        case .changed(_, let priority, let due, let at):
-            mix(due == nil ? 14 : 15)
-            mix(UInt64(priority.rawValue))
-            mix(UInt64(bitPattern: at.milliseconds))
-        case .retried(_, let run, _, let at, _):
-            mix(16)
-            mix(UInt64(run))
-            mix(UInt64(bitPattern: at.milliseconds))
-        }
-        return hash
     }
 }

@@ -57,10 +57,14 @@ struct LiveStatsChecker {
         let running = node.running.reduce(0) { $0 + $1.count }
         if running > node.slots { return "runs \(running) tasks in \(node.slots) slots" }
         let open = node.ledgers.reduce(0) { $0 + $1.unfinished }
-        if open != node.load.unfinished { return "reports \(node.load.unfinished) unfinished tasks, but its ledgers have \(open)" }
+        if open != node.load.unfinished {
+            return "reports \(node.load.unfinished) unfinished tasks, but its ledgers have \(open)"
+        }
         // A queue's ready count includes tasks that the queue's limits hold back.
         let shown = node.queues.reduce(0) { $0 + $1.ready + $1.running }
-        if shown > node.load.unfinished { return "reports \(node.load.unfinished) unfinished tasks, but its queues have \(shown)" }
+        if shown > node.load.unfinished {
+            return "reports \(node.load.unfinished) unfinished tasks, but its queues have \(shown)"
+        }
         for failover in node.failovers {
             let key = FailoverKey(ledger: failover.ledger, term: failover.term, to: node.node)
             defer { failovers[key] = failover }

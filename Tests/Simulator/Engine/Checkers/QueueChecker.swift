@@ -226,7 +226,8 @@ final class QueueChecker: @unchecked Sendable {
             }.map(\.task))
         guard tasks.count > Int(limit) else { return nil }
         return Violation(
-            .concurrencyExceeded, "\(tasks.count) tasks of \(queue) are running concurrently, but the limit is \(limit)",
+            .concurrencyExceeded,
+            "\(tasks.count) tasks of \(queue) are running concurrently, but the limit is \(limit)",
             at: world.now)
     }
 }

@@ -38,7 +38,8 @@ final class ResponseChecker: @unchecked Sendable {
         case .accepted(let tasks, _): checkReceipt(tasks)
         case .repeated(let first, let second, let node): checkRepeatedKey(first, second, "by the same request", node)
         case .wrongTaskForKey(let id, let node):
-            Violation(.falseKey, "node \(node) responded with \(id), which has a different idempotency key", at: world.now)
+            Violation(
+                .falseKey, "node \(node) responded with \(id), which has a different idempotency key", at: world.now)
         case .full(let count, let node): checkCapacityRejection(for: count, at: node)
         case .keysFull(let home): checkKeyCapacityRejection(of: home)
         case .overwritten(let bound, let id, let node): checkRepeatedKey(bound, id, "by another request", node)
@@ -119,7 +120,8 @@ final class ResponseChecker: @unchecked Sendable {
 
     private func checkKeyCapacityRejection(of home: NodeName) -> Violation? {
         guard let node = groundTruth.nodeIndex(named: home), let limit = world.settings.maxKeyBytes else {
-            return Violation(.rejectedDespiteCapacity, "\(home) rejected some idempotency keys as over capacity", at: world.now)
+            return Violation(
+                .rejectedDespiteCapacity, "\(home) rejected some idempotency keys as over capacity", at: world.now)
         }
         let keys = world.nodes[node].inspect { core in core.servedLedgers.map(\.copy.state.keys.cost).max() ?? 0 }
         guard let keys, keys < limit / 2, !groundTruth.wasAffectedByFault(node, since: world.now),
@@ -226,12 +228,15 @@ final class ResponseChecker: @unchecked Sendable {
             let isDuplicateLease = transition.kind == .leased && !leases.insert(lease).inserted
             if (transition.kind == .accepted) != isFirst || transition.run < run || isDuplicateLease {
                 let kinds = diagnosis.transitions.map { "\($0.kind) \($0.run)/\($0.attempt ?? 0)" }
-                return Violation(.impossibleOutcome, "node \(node) returned an impossible history for \(id): \(kinds)", at: world.now)
+                return Violation(
+                    .impossibleOutcome, "node \(node) returned an impossible history for \(id): \(kinds)", at: world.now
+                )
             }
             run = transition.run
         }
         if let problem = blockerProblem(diagnosis) {
-            return Violation(.impossibleOutcome, "node \(node) returned a wrong diagnosis for \(id): \(problem)", at: world.now)
+            return Violation(
+                .impossibleOutcome, "node \(node) returned a wrong diagnosis for \(id): \(problem)", at: world.now)
         }
         return submissions.checkReportedState(
             id, run: diagnosis.task.run, isCommitted: diagnosis.task.status.isFinal,
@@ -312,7 +317,9 @@ final class ResponseChecker: @unchecked Sendable {
             guard world.now - groundTruth.viewSince > .seconds(1) else { continue }
             // A draining ledger evicts every task that is stored in the registry.
             if inspector.history(of: task.id)?.isEvicted == true || world.redis?.results[task.id] != nil { continue }
-            return Violation(.falseReceipt, "the receipt of \(task.id) lists node \(node.index), which does not have the task", at: world.now)
+            return Violation(
+                .falseReceipt, "the receipt of \(task.id) lists node \(node.index), which does not have the task",
+                at: world.now)
         }
         return nil
     }
@@ -365,7 +372,8 @@ final class ResponseChecker: @unchecked Sendable {
             guard let (reported, at) = submissions[id]?.reportedOutcomes[snapshot.run], at < requestedAt, !isExempt(id)
             else { return nil }
             return Violation(
-                .twoOutcomes, "node \(node) reported \(id) as \(snapshot.status.name), but it was reported earlier as \(reported)",
+                .twoOutcomes,
+                "node \(node) reported \(id) as \(snapshot.status.name), but it was reported earlier as \(reported)",
                 at: world.now)
         }
         return checkOutcome(id, outcome, from: node)
@@ -374,7 +382,8 @@ final class ResponseChecker: @unchecked Sendable {
     private func checkArchivedDocument(_ id: TaskID, _ document: [UInt8], from node: Int) -> Violation? {
         guard let outcome = ReportedOutcome(document: document) else {
             return Violation(
-                .impossibleOutcome, "the registry value that node \(node) read for \(id) is not an outcome", at: world.now)
+                .impossibleOutcome, "the registry value that node \(node) read for \(id) is not an outcome",
+                at: world.now)
         }
         return checkOutcome(id, outcome, from: node)
     }
@@ -424,7 +433,8 @@ final class ResponseChecker: @unchecked Sendable {
         guard !isPossible else { return nil }
         let ends = runs.map { "\($0.token): \($0.end.map { "\($0)" } ?? "runs")" }
         return Violation(
-            .impossibleOutcome, "\(id) (\(known.task.style.rawValue)) was reported as \(outcome), but its handler runs are \(ends)",
+            .impossibleOutcome,
+            "\(id) (\(known.task.style.rawValue)) was reported as \(outcome), but its handler runs are \(ends)",
             at: world.now)
     }
 

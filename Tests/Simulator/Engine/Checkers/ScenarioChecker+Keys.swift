@@ -32,7 +32,8 @@ extension ScenarioChecker {
                         time, other.allRequests + ScenarioTask.decodeAll(from: acceptance.spec.payload).map(\.number))
                 }
             if counts {
-                throw makeViolation(.uniqueTwice, "\(acceptance.id) was accepted while \(id) holds the unique key \(unique.key)")
+                throw makeViolation(
+                    .uniqueTwice, "\(acceptance.id) was accepted while \(id) holds the unique key \(unique.key)")
             }
         }
     }
@@ -57,7 +58,8 @@ extension ScenarioChecker {
             if let task = tasks.first(where: {
                 committedTasks[$0]?.spec.unique?.window ?? 0 < request.spec.unique?.window ?? 0
             }) {
-                throw makeViolation(.tooEarly, "request \(number) was merged into \(task), whose window ends before the request's own")
+                throw makeViolation(
+                    .tooEarly, "request \(number) was merged into \(task), whose window ends before the request's own")
             }
             let isRemembered =
                 request.spec.idempotency != nil
@@ -108,7 +110,8 @@ extension ScenarioChecker {
             let isOwn = ends.contains { Self.completionSize(in: $0.event) == .some(completion.bytes) }
             guard ends.isEmpty || completion.isRecorded == true && !isOwn else { continue }
             throw makeViolation(
-                .falseSignal, "\(id) was reported as \(status.name) to the client that completed it, but has a different status")
+                .falseSignal,
+                "\(id) was reported as \(status.name) to the client that completed it, but has a different status")
         }
     }
 

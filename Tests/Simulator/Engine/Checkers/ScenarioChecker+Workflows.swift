@@ -103,7 +103,8 @@ extension ScenarioChecker {
             let began = world.observations.runs(of: id).first?.began, isCertainlyShorter(began - sentAt, than: timeout)
         else { return }
         throw makeViolation(
-            .tooEarly, "\(id) started after \((began - sentAt).milliseconds) ms of its \(timeout) ms timeout, without \(awaited)")
+            .tooEarly,
+            "\(id) started after \((began - sentAt).milliseconds) ms of its \(timeout) ms timeout, without \(awaited)")
     }
 
     private func checkParents(of id: TaskID, _ state: CommittedTask, _ workflow: Workflow) throws(Violation) {
@@ -154,6 +155,7 @@ extension ScenarioChecker {
             .sorted { committedTasks[$0]?.end?.position ?? 0 > committedTasks[$1]?.end?.position ?? 0 }
         let occasions = plan.callbacks.map(\.occasion).filter { $0 == .always || ($0 == .success) == isComplete }
         let wanted: [WorkflowPart.Role] = undone.map { .compensation($0) } + occasions.map { .callback($0) }
-        return workflow.followUps == wanted ? nil : "created the follow-up tasks \(workflow.followUps), expected \(wanted)"
+        return workflow.followUps == wanted
+            ? nil : "created the follow-up tasks \(workflow.followUps), expected \(wanted)"
     }
 }

@@ -169,24 +169,28 @@ struct ScenarioChecker {
         let runs = world.observations.runs(of: id)
         let input = world.observations.input(of: id, token)
         if let numbers = input?.scenarioTasks.map(\.number), numbers != state.payload {
-            throw makeViolation(.payloadLost, "\(id) started under \(token) with \(numbers), but its payload is \(state.payload)")
+            throw makeViolation(
+                .payloadLost, "\(id) started under \(token) with \(numbers), but its payload is \(state.payload)")
         }
         guard let (paused, suspension) = state.pause else { return }
         let ended = suspension.awaited.count { state.endedSincePause[$0.id] != nil }
         let isMet = ended > 0 && (suspension.isAny || ended == suspension.awaited.count)
         guard isMet || state.isReleased || suspension.awaited.isEmpty else {
             throw makeViolation(
-                .startedBlocked, "\(id) was leased, but only \(ended) of \(suspension.awaited.count) awaited tasks have finished")
+                .startedBlocked,
+                "\(id) was leased, but only \(ended) of \(suspension.awaited.count) awaited tasks have finished")
         }
         guard let input, let run = runs.first(where: { $0.token == token }),
             let before = runs.first(where: { $0.token == paused }), let since = before.ended
         else { return }
         if !isMet, isCertainlyShorter(run.began - since, than: suspension.delay ?? Limits.horizonMilliseconds) {
             throw makeViolation(
-                .tooEarly, "\(id) resumed under \(token) after only \((run.began - since).milliseconds) ms of suspension")
+                .tooEarly,
+                "\(id) resumed under \(token) after only \((run.began - since).milliseconds) ms of suspension")
         }
         guard run.checkpoint == before.checkpoint + 1 else {
-            throw makeViolation(.checkpointLost, "\(id) has checkpoint \(run.checkpoint), expected the checkpoint of \(paused)")
+            throw makeViolation(
+                .checkpointLost, "\(id) has checkpoint \(run.checkpoint), expected the checkpoint of \(paused)")
         }
         for awaited in suspension.awaited {
             let reported = input.awaited.first { $0.id == awaited.id }

@@ -33,7 +33,9 @@ struct TaskArchiveChecker: Sendable {
     func firstMismatch(with ledgers: [LedgerHistory]) -> String? {
         let tasks = ledgers.flatMap(\.tasks.values)
         let accepted = sums.rows.reduce(0) { $0 + Int($1.stats.accepted) }
-        if accepted > tasks.count { return "the history counts \(accepted) accepted tasks, but there were \(tasks.count)" }
+        if accepted > tasks.count {
+            return "the history counts \(accepted) accepted tasks, but there were \(tasks.count)"
+        }
         let done = tasks.reduce(0) { $0 + $1.undoneRuns + ($1.end?.kind == "completed" ? 1 : 0) }
         if completed > done { return "the history counts \(completed) completed tasks, but there were \(done)" }
         var seen: Set<HiddenRuns.Entry> = []

@@ -111,7 +111,8 @@ struct WorkflowChecker {
         for addition in world.observations.additions + submissions.workflows.additions
         where addition.workflow == root {
             for (ref, id) in zip(addition.refs, addition.ids) where ids[ref] != id {
-                return "has \(ids[ref].map { "\($0)" } ?? "nothing") as step \(ref), but \(addition.task) received \(id)"
+                return
+                    "has \(ids[ref].map { "\($0)" } ?? "nothing") as step \(ref), but \(addition.task) received \(id)"
             }
         }
         return nil
@@ -149,7 +150,8 @@ struct WorkflowChecker {
         for (_, record) in made {
             let runs = world.observations.runs(of: record.id)
             if let before, let first = runs.first, first.began < before {
-                return "started the compensation \(record.id) at \(first.began), before the previous one finished at \(before)"
+                return
+                    "started the compensation \(record.id) at \(first.began), before the previous one finished at \(before)"
             }
             // Use the first completion, because an abandoned attempt may keep running.
             before = runs.filter { $0.end == .completed }.compactMap(\.ended).min() ?? before

@@ -143,7 +143,8 @@ final class GroundTruth: @unchecked Sendable {
         if let known = digests[view.number] {
             guard known != view.digest else { return nil }
             return Violation(
-                .conflictingViews, "node \(node) has a view \(view.number) that differs from that of other nodes", at: world.now)
+                .conflictingViews, "node \(node) has a view \(view.number) that differs from that of other nodes",
+                at: world.now)
         }
         digests[view.number] = view.digest
         if let newest = self.view, newest.number >= view.number + Limits.forcedJump {

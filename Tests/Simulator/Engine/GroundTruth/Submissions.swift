@@ -130,7 +130,8 @@ final class Submissions: @unchecked Sendable {
             return Violation(.resurrected, "\(id) is in a ledger, but was never submitted", at: now)
         }
         if case .rejected = request.disposition {
-            return Violation(.rejectedButAccepted, "\(id) (\(serial)) is in a ledger, but its client received 503", at: now)
+            return Violation(
+                .rejectedButAccepted, "\(id) (\(serial)) is in a ledger, but its client received 503", at: now)
         }
         if request.task.spec.idempotency != nil, isCommitted, let other = idBySerial[serial], other != id {
             guard isExempt(other) else {

@@ -26,7 +26,8 @@ final class SubmittedSchedules: @unchecked Sendable {
         _ id: TaskID, _ firing: Firing, at now: Instant, isCommitted: Bool, isExempt: (TaskID) -> Bool
     ) -> Violation? {
         guard names.contains(firing.schedule) else {
-            return Violation(.resurrected, "\(id) belongs to a schedule \(firing.schedule) that no client created", at: now)
+            return Violation(
+                .resurrected, "\(id) belongs to a schedule \(firing.schedule) that no client created", at: now)
         }
         if known[id] == nil {
             known[id] = now

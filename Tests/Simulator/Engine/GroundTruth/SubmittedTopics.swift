@@ -123,7 +123,8 @@ final class SubmittedTopics: @unchecked Sendable {
             case (let wanted?, let version??) where wanted.version == version: continue
             case (let wanted?, nil): return "has no task for \(name), which subscribes to \(wanted.pattern.text)"
             case (let wanted?, let version?):
-                return "has a task for version \(version ?? "none") of \(name), which is now at version \(wanted.version)"
+                return
+                    "has a task for version \(version ?? "none") of \(name), which is now at version \(wanted.version)"
             case (nil, _?):
                 return "has a task for \(name), which is "
                     + (subscribed.map { "subscribed to \($0.pattern.text)" } ?? "not subscribed")
@@ -182,7 +183,8 @@ final class SubmittedTopics: @unchecked Sendable {
         case .accepted(let accepted, let draft):
             guard let id = accepted.first?.id, accepted.count == draft.steps.count + 1 else {
                 return Violation(
-                    .falseMessage, "\(topic) has \(draft.steps.count) tasks, but \(accepted.count) acknowledgments", at: now)
+                    .falseMessage, "\(topic) has \(draft.steps.count) tasks, but \(accepted.count) acknowledgments",
+                    at: now)
             }
             if let violation = duplicateKeyViolation("\(id)") { return violation }
             let tasks = zip(draft.steps.map(\.ref), accepted.dropFirst().map(\.id))

@@ -70,6 +70,7 @@ final class SubmittedWorkflows: @unchecked Sendable {
         }
         guard reportedStatus != status else { return nil }
         return Violation(
-            .twoOutcomes, "the workflow \(id) was reported as \(reportedStatus.name), and now as \(status.name)", at: now)
+            .twoOutcomes, "the workflow \(id) was reported as \(reportedStatus.name), and now as \(status.name)",
+            at: now)
     }
 }

@@ -64,7 +64,9 @@ final class ModelComparison {
                 return "\(name) is \(status?.name ?? "missing"), expected \(expected)"
             }
         }
-        return actual.filter { !$0.value.isFinal }.keys.min().map { "\($0) is unfinished, but the model has no such task" }
+        return actual.filter { !$0.value.isFinal }.keys.min().map {
+            "\($0) is unfinished, but the model has no such task"
+        }
     }
 
     private static func name(of spec: TaskSpec) -> String? {
@@ -84,10 +86,11 @@ final class ModelComparison {
         }
         let given = leased.parents.compactMap { $0?.result }.map { String(decoding: $0, as: UTF8.self) }
         let expected =
-            task.parents.compactMap(\.result) + [task.signal.flatMap { model.signals[$0] }].compactMap(\.self)
+            task.parents.compactMap(\.currentRun.result)
+            + [task.signal.flatMap { model.signals[$0] }].compactMap(\.self)
         guard expected.allSatisfy(given.contains) else {
             throw APICluster.Failure("\(name) was given the results \(given), expected \(expected)")
         }
-        (task.status, task.hasStarted, leases[name]) = (.running, true, leased.lease)
+        (task.status, task.currentRun.hasStarted, leases[name]) = (.running, true, leased.lease)
     }
 }

@@ -30,6 +30,16 @@ final class ModelTask {
         case compensation
     }
 
+    /// The state that a retry discards.
+    struct RunState {
+        var hasStarted = false
+        var isCancelRequested = false
+        var result: String?
+        var isUndone = false
+        /// Whether the run has submitted or retried its nested workflow.
+        var hasStartedWorkflow = false
+    }
+
     let name: String
     let kind: Kind
     var status = ModelStatus.waiting
@@ -50,15 +60,10 @@ final class ModelTask {
     weak var undoes: ModelTask?
 
     var run = 1
-    var hasStarted = false
-    var isCancelRequested = false
-    var result: String?
+    var currentRun = RunState()
     /// The sequence number at which the task finished, which orders the outcomes of tasks.
     var endedAt = 0
-    var isUndone = false
     var nestedWorkflow: ModelWorkflow?
-    /// Whether the current run has submitted or retried its nested workflow.
-    var hasStartedWorkflow = false
 
     init(_ name: String, _ kind: Kind, payload: Int) {
         self.name = name

@@ -38,7 +38,7 @@ final class ReferenceModel {
 
     /// Submits a task. Returns false if the task was merged into an existing task with the same unique key.
     func submit(_ task: ModelTask) -> Bool {
-        if task.hasUniqueKey, let last = uniqueKeyTasks.last, last.run == 1, !last.hasStarted {
+        if task.hasUniqueKey, let last = uniqueKeyTasks.last, last.run == 1, !last.currentRun.hasStarted {
             (last.payload, last.delay, last.expiry) = (task.payload, task.delay, task.expiry)
             return false
         }
@@ -48,10 +48,10 @@ final class ReferenceModel {
     }
 
     func finish(_ task: ModelTask, _ status: ModelStatus, result: String? = nil) {
-        task.status = status == .failed && task.isCancelRequested ? .cancelled : status
-        (task.result, task.endedAt) = (result, nextSequenceNumber())
+        task.status = status == .failed && task.currentRun.isCancelRequested ? .cancelled : status
+        (task.currentRun.result, task.endedAt) = (result, nextSequenceNumber())
         uniqueKeyTasks.removeAll { $0 === task }
-        if status == .completed { task.undoes?.isUndone = true }
+        if status == .completed { task.undoes?.currentRun.isUndone = true }
         if let nested = task.nestedWorkflow, !nested.status.isFinal { nested.isCancelRequested = true }
     }
 
@@ -59,7 +59,7 @@ final class ReferenceModel {
     @discardableResult
     func cancel(_ task: ModelTask) -> Bool {
         guard !task.status.isFinal else { return false }
-        if task.status == .running { task.isCancelRequested = true } else { finish(task, .cancelled) }
+        if task.status == .running { task.currentRun.isCancelRequested = true } else { finish(task, .cancelled) }
         return true
     }
 
@@ -78,7 +78,9 @@ final class ReferenceModel {
             else { return false }
         }
         let newer = singles.drop { $0 !== task }.dropFirst()
-        if task.hasUniqueKey, newer.contains(where: { $0.hasUniqueKey && (!$0.status.isFinal || $0.hasStarted) }) {
+        if task.hasUniqueKey,
+            newer.contains(where: { $0.hasUniqueKey && (!$0.status.isFinal || $0.currentRun.hasStarted) })
+        {
             return false
         }
         (task.delay, task.expiry, task.hasResponseWindow) = (.none, .none, false)
@@ -96,12 +98,14 @@ final class ReferenceModel {
         var stale: [ModelTask] = []
         let isStale = { (step: ModelTask?) in stale.contains { $0 === step } }
         for step in workflow.steps
-        where step.isUndone || (step.parents + members(joinedBy: step) + [step.addedBy]).contains(where: isStale) {
+        where step.currentRun.isUndone
+            || (step.parents + members(joinedBy: step) + [step.addedBy]).contains(where: isStale)
+        {
             stale.append(step)
         }
         workflow.steps.removeAll { isStale($0.addedBy) }
         for step in workflow.steps where step.status.isUnsuccessful || isStale(step) {
-            if step.hasStarted || step.status == .expired || step.kind == .approval { step.expiry = .none }
+            if step.currentRun.hasStarted || step.status == .expired || step.kind == .approval { step.expiry = .none }
             if step.status == .completed { step.nestedWorkflow = nil }
             restart(step)
         }
@@ -112,8 +116,8 @@ final class ReferenceModel {
     }
 
     private func restart(_ task: ModelTask) {
-        (task.status, task.result, task.isUndone, task.isCancelRequested) = (.waiting, nil, false, false)
-        (task.hasStarted, task.hasStartedWorkflow) = (false, false)
+        task.status = .waiting
+        task.currentRun = ModelTask.RunState()
         task.run += 1
         if task.hasUniqueKey { uniqueKeyTasks.append(task) }
     }
@@ -131,7 +135,7 @@ final class ReferenceModel {
     /// Ends all running attempts, because a cluster restored from a backup has no leases.
     func loseLeases() {
         for task in tasks where task.status == .running {
-            if task.isCancelRequested { finish(task, .cancelled) } else { task.status = .waiting }
+            if task.currentRun.isCancelRequested { finish(task, .cancelled) } else { task.status = .waiting }
         }
     }
 
@@ -172,16 +176,16 @@ final class ReferenceModel {
                 nested.steps.append(step)
             }
             (nested.startingTask, nested.isInOuterSaga) = (task, task.workflow?.hasCompensations == true)
-            (task.nestedWorkflow, task.hasStartedWorkflow) = (nested, true)
+            (task.nestedWorkflow, task.currentRun.hasStartedWorkflow) = (nested, true)
             return true
         }
         guard nested.status.isFinal else { return false }
         if nested.status == .completed {
             finish(task, .completed)
-        } else if task.hasStartedWorkflow {
+        } else if task.currentRun.hasStartedWorkflow {
             finish(task, .failed)
         } else {
-            task.hasStartedWorkflow = retry(nested)
+            task.currentRun.hasStartedWorkflow = retry(nested)
         }
         return true
     }

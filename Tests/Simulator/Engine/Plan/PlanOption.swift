@@ -79,7 +79,8 @@ package struct PlanOption: Sendable {
     // MARK: Options
 
     private static let scale = [
-        PlanOption("nodes", "initial number of nodes", [(2, 18), (3, 50), (4, 14), (5, 12), (6, 3), (7, 3)], in: 1...7),
+        PlanOption(
+            "nodes", "initial number of nodes", [(2, 18), (3, 50), (4, 14), (5, 12), (6, 3), (7, 3)], in: 1...7),
         PlanOption("copies", "replicas of each task", [(1, 8), (2, 62), (3, 30)], in: 1...5),
         PlanOption("seconds", "duration of the run, in virtual seconds", [(360, 1)], in: 20...36_000),
         PlanOption("fault-percent", "percentage of the run during which faults are injected", [(60, 1)], in: 0...90),
@@ -87,18 +88,24 @@ package struct PlanOption: Sendable {
             "early-faults", "1: faults start immediately, 0: after the cluster has formed", [(0, 9), (1, 1)], in: 0...1),
         PlanOption(
             "intensity", "faults per ten minutes", [(5, 10), (20, 25), (50, 35), (90, 20), (160, 10)], in: 0...2000),
-        PlanOption("fence", "1: check that a node without a majority stops starting tasks (rule R3)", [(1, 1)], in: 0...1),
-        PlanOption("data-loss", "1: faults may destroy more replicas than Apus guarantees to survive", [(0, 97), (1, 3)], in: 0...1),
+        PlanOption(
+            "fence", "1: check that a node without a majority stops starting tasks (rule R3)", [(1, 1)], in: 0...1),
+        PlanOption(
+            "data-loss", "1: faults may destroy more replicas than Apus guarantees to survive", [(0, 97), (1, 3)],
+            in: 0...1),
     ]
 
     private static let machines = [
         PlanOption("slots", "slots per node", [(1, 15), (2, 25), (4, 40), (8, 20)], in: 1...64),
-        PlanOption("max-queued", "maximum number of unfinished tasks per node", [(10_000, 80), (400, 10), (60, 10)], in: 1...1_000_000),
+        PlanOption(
+            "max-queued", "maximum number of unfinished tasks per node", [(10_000, 80), (400, 10), (60, 10)],
+            in: 1...1_000_000),
         PlanOption(
             "key-bytes", "memory limit for a ledger's idempotency keys, in bytes; 0: the production limit",
             [(0, 85), (2000, 15)], in: 0...1_000_000_000),
         PlanOption(
-            "cached-outcomes", "outcomes that a ledger caches after writing them to Redis", [(Limits.cachedOutcomes, 90), (5, 10)],
+            "cached-outcomes", "outcomes that a ledger caches after writing them to Redis",
+            [(Limits.cachedOutcomes, 90), (5, 10)],
             in: 0...Limits.cachedOutcomes),
         PlanOption(
             "retryable-tasks", "tasks of failed workflows that a ledger retains for retries",
@@ -107,7 +114,8 @@ package struct PlanOption: Sendable {
             "spare-ledgers", "ledgers of departed nodes beyond which a new node reuses the oldest",
             [(Limits.spareLedgers, 60), (0, 30), (2, 10)], in: 0...Limits.ledgers),
         PlanOption(
-            "tasks-per-step", "tasks that a node processes per step; 2000: the production value, with bursts of thousands",
+            "tasks-per-step",
+            "tasks that a node processes per step; 2000: the production value, with bursts of thousands",
             [(5, 98), (Limits.tasksPerStep, 2)], in: 1...Limits.tasksPerStep),
         PlanOption("redis", "1: Redis registry, 0: static seeds", [(0, 35), (1, 65)], in: 0...1),
         PlanOption(
@@ -135,7 +143,8 @@ package struct PlanOption: Sendable {
             "drift", "maximum clock drift, in parts per million", [(0, 30), (100, 30), (10_000, 40)],
             in: 0...10_000),
         PlanOption(
-            "yield", "probability that the event loop yields between jobs, per thousand", [(0, 20), (50, 60), (300, 20)], in: 0...900),
+            "yield", "probability that the event loop yields between jobs, per thousand",
+            [(0, 20), (50, 60), (300, 20)], in: 0...900),
     ]
 
     private static let network = [
@@ -173,10 +182,12 @@ package struct PlanOption: Sendable {
                 "queues", "number of queues, with their settings and fairness keys",
                 [(1, 50), (4, 50)], in: 1...20),
             PlanOption(
-                "settings", "queue settings changes per minute, if there are several queues", [(0, 30), (3, 50), (20, 20)],
+                "settings", "queue settings changes per minute, if there are several queues",
+                [(0, 30), (3, 50), (20, 20)],
                 in: 0...1000),
             PlanOption(
-                "schedules", "number of schedules that clients create, change and delete", [(0, 60), (2, 25), (5, 15)], in: 0...20),
+                "schedules", "number of schedules that clients create, change and delete", [(0, 60), (2, 25), (5, 15)],
+                in: 0...20),
             PlanOption(
                 "topics", "messages per minute, to subscriptions that clients create, change and delete",
                 [(0, 50), (3, 35), (8, 15)], in: 0...10_000),
@@ -184,7 +195,8 @@ package struct PlanOption: Sendable {
                 "callbacks", "percentage of tasks with a callback URL", [(0, 50), (20, 30), (100, 20)],
                 in: 0...100),
             PlanOption(
-                "history-queries", "queries per minute for a task's state at an earlier time", [(0, 50), (5, 35), (20, 15)],
+                "history-queries", "queries per minute for a task's state at an earlier time",
+                [(0, 50), (5, 35), (20, 15)],
                 in: 0...10_000),
             PlanOption(
                 "rare", "percentage of submissions with a task type that one node cannot run", [(0, 60), (20, 40)],
@@ -193,7 +205,8 @@ package struct PlanOption: Sendable {
                 "workers", "number of external workers", [(0, 60), (2, 20), (4, 20)],
                 in: 0...20),
             PlanOption(
-                "scenarios", "scenarios per minute: unique keys, external completion, signals, suspension, groups, retries",
+                "scenarios",
+                "scenarios per minute: unique keys, external completion, signals, suspension, groups, retries",
                 [(0, 60), (12, 30), (40, 10)], in: 0...10_000),
             PlanOption("lookups", "lookups, waits and cancellations per minute", [(10, 40), (30, 60)], in: 0...10_000),
         ]

@@ -243,7 +243,9 @@ extension SimulationPlan {
 
     private mutating func drawEarlierStateQueries(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "pasts of the run")
-        for _ in 0..<options["history-queries"] * time / 60_000 { operations.append(drawOperation(.earlierState, time, &random)) }
+        for _ in 0..<options["history-queries"] * time / 60_000 {
+            operations.append(drawOperation(.earlierState, time, &random))
+        }
     }
 
     /// Adds submissions to a node just after the node is isolated. The node's permit stays valid for a while, and its

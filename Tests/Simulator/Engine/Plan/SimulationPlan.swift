@@ -69,7 +69,7 @@ package struct Operation: Hashable, Sendable {
         /// Submits one task under an idempotency key to one or two nodes until it is accepted, and sometimes again
         /// afterwards.
         case submitKeyed
-        case lookup = "look"
+        case lookup
         /// Waits for a task with a long poll.
         case wait
         case cancel
@@ -80,17 +80,17 @@ package struct Operation: Hashable, Sendable {
         case retry
         case purge
         /// Retries or purges all dead letters that match a filter.
-        case bulkChange = "sweep"
+        case bulkChange
         /// Cancels all tasks of a customer.
-        case bulkCancel = "recall"
+        case bulkCancel
         /// Lists all tasks of a customer.
         case list
         /// Creates a backup file.
         case export
         /// Requests a task's history and the reason why the task is waiting.
-        case diagnosis = "story"
+        case diagnosis
         /// Requests the state of a task at an earlier time.
-        case earlierState = "past"
+        case earlierState
         /// Submits a workflow, looks it up, and sometimes cancels it.
         case workflow
         /// Changes a setting of a queue.
@@ -106,7 +106,7 @@ package struct Operation: Hashable, Sendable {
         /// Temporarily limits a queue or a task type.
         case limit
         /// Runs one scenario of `ScenarioClients`.
-        case scenario = "errand"
+        case scenario
     }
 
     /// The operation's position in the generated plan, which the `operations=` filter refers to.

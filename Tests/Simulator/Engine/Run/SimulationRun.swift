@@ -16,9 +16,6 @@ import ApusViews
 package final class SimulationRun: @unchecked Sendable {
     static let formationTimeout = Duration.seconds(60)
     static let inspectionInterval = Duration.milliseconds(200)
-    /// How long after healing the operator waits before recovering a two-voter cluster in which one voter has lost its
-    /// disk.
-    static let stuckPairTimeout = Duration.seconds(60)
     /// The time after healing within which the cluster must recover by itself.
     static let recoveryTimeout = Duration.seconds(180)
     /// The event budget per virtual second. Exceeding the budget indicates a livelock.
@@ -29,13 +26,8 @@ package final class SimulationRun: @unchecked Sendable {
     private let groundTruth: GroundTruth
     private let eventLog: EventLog
     private let submissions = Submissions()
-    private let inspector: ClusterInspector
-    private let connectivity: ConnectivityTracker
-    private let runChecker: HandlerRunChecker
-    private let queueChecker: QueueChecker
-    private let orderChecker: WorkerOrderChecker
-    private let responseChecker: ResponseChecker
-    private let scheduleChecker: ScheduleChecker
+    private let checkers: RunCheckers
+    private let clusterOperator: SimulatedOperator
     private let injector: FaultInjector
     private var clients: Clients?
     private var workers: SimulatedWorkers?
@@ -48,8 +40,6 @@ package final class SimulationRun: @unchecked Sendable {
     /// Whether all nodes had one complete view at the last poll.
     private var hasCompleteView = false
     private var gaps = AcceptanceGaps()
-    private var recoveries = 0
-    private var giveUpCount = 0
     private var archiveChecker: TaskArchiveChecker?
     /// The factor by which a step may exceed `tasksPerStep`, because one step can do several jobs of that size.
     private static let stepFactor = 8
@@ -74,13 +64,8 @@ package final class SimulationRun: @unchecked Sendable {
         world = World(settings)
         eventLog.clock = { [world] in world.now }
         groundTruth = GroundTruth(world, allowsDataLoss: plan.allowsDataLoss)
-        inspector = ClusterInspector(groundTruth, submissions, eventLog)
-        queueChecker = QueueChecker(plan, groundTruth, inspector, submissions)
-        orderChecker = WorkerOrderChecker(groundTruth, submissions)
-        connectivity = ConnectivityTracker(groundTruth, isEnabled: plan.checksFence)
-        runChecker = HandlerRunChecker(plan, groundTruth, inspector, submissions, connectivity)
-        responseChecker = ResponseChecker(groundTruth, inspector, submissions)
-        scheduleChecker = ScheduleChecker(plan, groundTruth)
+        checkers = RunCheckers(plan, groundTruth, submissions, eventLog)
+        clusterOperator = SimulatedOperator(plan, world: world, groundTruth: groundTruth, eventLog: eventLog)
         injector = FaultInjector(plan, groundTruth: groundTruth, eventLog: eventLog)
     }
 
@@ -105,11 +90,11 @@ package final class SimulationRun: @unchecked Sendable {
         self.clients = clients
         scenarioClients = ScenarioClients(clients)
         workers = SimulatedWorkers(plan, world: world, eventLog: eventLog)
-        submissions.pauses.observer = { [self] in queueChecker.handlePauseConfirmed($0) }
-        injector.beforeCrash = { [self] in recordViolation(inspector.inspectAllNodes()) }
-        injector.beforeConnectivityChange = { [connectivity] in connectivity.sampleConnectivity() }
-        world.beforeProcessStops = { [connectivity] in connectivity.sampleConnectivity() }
-        responseChecker.hasRedisLostData = { [injector] in
+        submissions.pauses.observer = { [self] in checkers.queues.handlePauseConfirmed($0) }
+        injector.beforeCrash = { [self] in recordViolation(checkers.inspector.inspectAllNodes()) }
+        injector.beforeConnectivityChange = { [checkers] in checkers.connectivity.sampleConnectivity() }
+        world.beforeProcessStops = { [checkers] in checkers.connectivity.sampleConnectivity() }
+        checkers.responses.hasRedisLostData = { [injector] in
             [.redisFlush, .redisFlushWithNewNode, .redisEmpty, .redisEvicting].contains {
                 injector.injectedCounts[$0] != nil
             }
@@ -128,8 +113,8 @@ package final class SimulationRun: @unchecked Sendable {
 
     private func handleResponse(_ response: Clients.Response) {
         // The task may have been destroyed, or handed over to Redis, since the last inspection.
-        if response.isNotFound { recordViolation(inspector.inspectAllNodes()) }
-        recordViolation(responseChecker.checkResponse(response))
+        if response.isNotFound { recordViolation(checkers.inspector.inspectAllNodes()) }
+        recordViolation(checkers.responses.checkResponse(response))
         guard case .accepted(let tasks, let node) = response else { return }
         gaps.recordAcceptance(at: world.now)
         injector.handleTrigger(.accepted, at: tasks.first.flatMap { groundTruth.nodeIndex(named: $0.owner) } ?? node)
@@ -144,29 +129,29 @@ package final class SimulationRun: @unchecked Sendable {
             eventLog.record(
                 world.now, "node \(run.node) ends \(run.task) \(run.token): \(end.map { "\($0)" } ?? "")")
             return runAfterCurrentEvent { [self] in
-                recordViolation(runChecker.checkOwnerKnowsStart(of: run))
+                recordViolation(checkers.runs.checkOwnerKnowsStart(of: run))
                 injector.handleTrigger(.ended, at: run.node)
             }
         }
         eventLog.record(world.now, "node \(run.node) starts \(run.task) \(run.token)")
-        runChecker.handleStart(of: index)
+        checkers.runs.handleStart(of: index)
         // A worker has no permit or settings. The owner checked both when it granted the lease.
         guard run.worker == nil else {
             return runAfterCurrentEvent { [self] in
-                recordViolation(orderChecker.checkStart(of: index))
-                recordViolation(queueChecker.checkWorkerStart(of: index))
+                recordViolation(checkers.workerOrder.checkStart(of: index))
+                recordViolation(checkers.queues.checkWorkerStart(of: index))
                 trackStartedTask(run)
             }
         }
         runAfterCurrentEvent { [self] in
-            recordViolation(runChecker.checkPermit(of: index))
-            recordViolation(runChecker.checkFencingDelay(of: index))
-            recordViolation(runChecker.checkPause(of: index))
-            recordViolation(runChecker.checkTypeLimit(of: index))
-            recordViolation(queueChecker.checkStart(of: index))
+            recordViolation(checkers.runs.checkPermit(of: index))
+            recordViolation(checkers.runs.checkFencingDelay(of: index))
+            recordViolation(checkers.runs.checkPause(of: index))
+            recordViolation(checkers.runs.checkTypeLimit(of: index))
+            recordViolation(checkers.queues.checkStart(of: index))
             injector.handleTrigger(.began, at: run.node)
             trackStartedTask(run)
-            if runChecker.shouldCheckPriority() { recordViolation(runChecker.checkPriority(of: index)) }
+            if checkers.runs.shouldCheckPriority() { recordViolation(checkers.runs.checkPriority(of: index)) }
         }
     }
 
@@ -175,13 +160,13 @@ package final class SimulationRun: @unchecked Sendable {
     /// Identifies a started task from its ledger record if no client has received its ID. If the task is a poison task,
     /// schedules the crash of its node.
     private func trackStartedTask(_ run: Observations.HandlerRun) {
-        if submissions[run.task] == nil, let (record, _, _) = inspector.record(of: run.task) {
+        if submissions[run.task] == nil, let (record, _, _) = checkers.inspector.record(of: run.task) {
             recordViolation(
-                submissions.checkLedgerTask(run.task, record.spec, at: world.now) { [inspector, submissions] other in
-                    inspector.isKeyExempt(
+                submissions.checkLedgerTask(run.task, record.spec, at: world.now) { [checkers, submissions] other in
+                    checkers.inspector.isKeyExempt(
                         other, since: submissions[other]?.sentAt ?? submissions.schedules.knownSince(other))
                 })
-            if let firing = record.spec.firing { runChecker.checkScheduleOverlap(run, firing) }
+            if let firing = record.spec.firing { checkers.runs.checkScheduleOverlap(run, firing) }
         }
         guard submissions[run.task]?.task.style == .poison else { return }
         let crashCount = world.observations.runs(of: run.task).count { $0.end == .interrupted }
@@ -204,9 +189,9 @@ package final class SimulationRun: @unchecked Sendable {
             world.after(.milliseconds(Int64(node.index) * 37)) { node.start() }
         }
         repeatEvery(Self.inspectionInterval) { [self] in
-            recordViolation(inspector.inspectAllNodes())
-            recordViolation(runChecker.resolveSuspectedViolations())
-            queueChecker.refreshLimits()
+            recordViolation(checkers.inspector.inspectAllNodes())
+            recordViolation(checkers.runs.resolveSuspectedViolations())
+            checkers.queues.refreshLimits()
             groundTruth.updateClockError()
         }
         if world.settings.hasClusterKey {
@@ -214,19 +199,22 @@ package final class SimulationRun: @unchecked Sendable {
             repeatEvery(Self.inspectionInterval) { [self] in recordViolation(keyFaults.injectAndCheck()) }
         }
         if plan.checksFence {
-            repeatEvery(ConnectivityTracker.interval) { [self] in connectivity.sampleConnectivity() }
+            repeatEvery(ConnectivityTracker.interval) { [self] in checkers.connectivity.sampleConnectivity() }
         }
         repeatEvery(.milliseconds(500)) { [self] in
             recordViolation(injector.restartStoppedNodes())
-            recordViolation(runChecker.firstViolation)
+            recordViolation(checkers.runs.firstViolation)
             recordViolation(checkStepLength())
         }
-        repeatEvery(.seconds(2)) { [self] in recordViolation(inspector.checkDerivedState()) }
+        repeatEvery(.seconds(2)) { [self] in recordViolation(checkers.inspector.checkDerivedState()) }
         guard plan.options["early-faults"] == 0 else { return }
         pollUntilFormed()
         let isFormed = advanceTime(until: { hasCompleteView }, atMost: Self.formationTimeout)
         if !isFormed, violation == nil {
-            recordViolation(Violation(.notFormed, finalChecker.viewDisagreement ?? "the cluster formed after the last poll", at: world.now))
+            recordViolation(
+                Violation(
+                    .notFormed, finalChecker.viewDisagreement ?? "the cluster formed after the last poll", at: world.now
+                ))
         }
         hasCompleteView = true
     }
@@ -262,7 +250,7 @@ package final class SimulationRun: @unchecked Sendable {
         repeatEvery(.seconds(5)) { [self] in
             if let call = clients?.findOverdueCall() { recordViolation(Violation(.noResponse, call, at: world.now)) }
         }
-        repeatEvery(.seconds(5)) { [self] in if healedAt == nil { giveUpUnavailableLedgers() } }
+        repeatEvery(.seconds(5)) { [self] in if healedAt == nil { clusterOperator.giveUpUnavailableLedgers() } }
         gaps.startMeasuring(at: world.now)
         advanceTime(until: { false }, atMost: .milliseconds(Int64(plan.faultMilliseconds)))
     }
@@ -276,7 +264,7 @@ package final class SimulationRun: @unchecked Sendable {
         repeatEvery(.milliseconds(500)) { [self] in
             if healthyAt == nil, violation == nil, finalChecker.viewDisagreement == nil { healthyAt = world.now }
         }
-        repeatEvery(.seconds(10)) { [self] in recoverLostQuorum() }
+        repeatEvery(.seconds(10)) { [self] in clusterOperator.recoverLostQuorum(healedAt: healedAt) }
         if plan.options["scenarios"] > 0 {
             world.after(.milliseconds(Int64(plan.healedMilliseconds) / 3)) { [self] in
                 repeatEvery(.seconds(3)) { [self] in scenarioClients?.finishWaitingTasks() }
@@ -286,13 +274,13 @@ package final class SimulationRun: @unchecked Sendable {
         advanceTime(until: { false }, atMost: .milliseconds(Int64(plan.healedMilliseconds)))
         // The same work takes longer if nodes have left, so keep running while tasks make progress.
         for _ in 0..<20 where violation == nil && finalChecker.openTasksDescription != nil {
-            let before = runChecker.runCount
+            let before = checkers.runs.runCount
             advanceTime(until: { false }, atMost: .seconds(30))
-            if runChecker.runCount == before { break }
+            if checkers.runs.runCount == before { break }
         }
         // A new view may not have reached the last member yet.
         advanceTime(until: { finalChecker.viewDisagreement == nil }, atMost: .seconds(2))
-        recordViolation(inspector.inspectAllNodes())
+        recordViolation(checkers.inspector.inspectAllNodes())
         // Large results are re-replicated one at a time, and each takes several round trips.
         let recoveryTimeout = Self.recoveryTimeout * (groundTruth.isNetworkReliable ? 1 : 3)
         while violation == nil, let last = finalChecker.firstViolation() {
@@ -301,13 +289,13 @@ package final class SimulationRun: @unchecked Sendable {
                 return recordViolation(last)
             }
             advanceTime(until: { false }, atMost: .seconds(5))
-            recordViolation(inspector.inspectAllNodes())
+            recordViolation(checkers.inspector.inspectAllNodes())
         }
     }
 
     private func checkScenarios() {
         guard violation == nil, let scenarioClients,
-            var checker = ScenarioChecker(scenarioClients, inspector, responseChecker)
+            var checker = ScenarioChecker(scenarioClients, checkers.inspector, checkers.responses)
         else { return }
         recordViolation(checker.firstViolation())
         checkedScenarioTasks = checker.ids.count
@@ -325,8 +313,8 @@ package final class SimulationRun: @unchecked Sendable {
             archiveChecker = $0
         }
         advanceTime(until: { archiveChecker != nil }, atMost: .seconds(60))
-        recordViolation(inspector.inspectAllNodes())
-        let ledgers = inspector.histories.sorted { $0.key < $1.key }.map(\.value)
+        recordViolation(checkers.inspector.inspectAllNodes())
+        let ledgers = checkers.inspector.histories.sorted { $0.key < $1.key }.map(\.value)
         // A ledger may commit its last outcomes and be deleted between two inspections.
         func isIncomplete(_ ledger: LedgerHistory) -> Bool {
             groundTruth.view?.ledger(ledger.id) == nil && ledger.tasks.values.contains { $0.end == nil }
@@ -341,11 +329,11 @@ package final class SimulationRun: @unchecked Sendable {
     private func scheduleFiringCheck() {
         guard plan.options["schedules"] > 0 else { return }
         world.after(.milliseconds(Int64(plan.healedMilliseconds) * 28 / 100)) { [self] in
-            scheduleChecker.beginObservation(isHealthy: healthyAt != nil && finalChecker.viewDisagreement == nil)
+            checkers.schedules.beginObservation(isHealthy: healthyAt != nil && finalChecker.viewDisagreement == nil)
         }
         world.after(.milliseconds(Int64(plan.healedMilliseconds) * 49 / 100)) { [self] in
-            recordViolation(inspector.inspectAllNodes())
-            recordViolation(scheduleChecker.endObservation())
+            recordViolation(checkers.inspector.inspectAllNodes())
+            recordViolation(checkers.schedules.endObservation())
             clients?.deleteAllSchedules()
             // Repeat the deletion, because on a slow network an unconfirmed change may be applied much later.
             repeatEvery(.seconds(20)) { [self] in
@@ -354,58 +342,13 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    /// Simulates `apus recover`, which is the only remedy when a majority of the voters have lost their disks.
-    private func recoverLostQuorum() {
-        // With two voters, one may lose its disk just as it becomes a voter. The fault injector cannot foresee that
-        // case.
-        let isStuckPair =
-            groundTruth.view?.voters.count == 2 && healedAt.map { world.now - $0 > Self.stuckPairTimeout } ?? false
-        guard groundTruth.hasLostQuorum, plan.allowsDataLoss || isStuckPair else { return }
-        let newest = world.nodes.compactMap { node -> (view: View, node: SimulatedNode)? in
-            guard node.state == .up, let view = node.inspect({ $0.view }) ?? nil, view.member(node.name) != nil else {
-                return nil
-            }
-            return (view, node)
-        }.max { $0.view.number < $1.view.number }
-        guard let (view, node) = newest else { return }
-        recoveries += 1
-        groundTruth.recordRollback(to: view)
-        node.call {
-            "\(await $0.admin.forceRecovery(abandoningLedgers: false))"
-        } _: { [eventLog, world] outcome in
-            eventLog.record(world.now, "apus recover at node \(node.index): \(outcome ?? "no response")")
-        }
-    }
-
-    /// Simulates `apus recover --give-up` by an operator who does not wait for the nodes with the only replicas of a
-    /// ledger. Those nodes return later.
-    private func giveUpUnavailableLedgers() {
-        guard plan.allowsDataLoss, let view = groundTruth.view else { return }
-        func isRunning(_ replica: StoreHolder) -> Bool {
-            groundTruth.nodeIndex(named: replica.name).map { world.nodes[$0].isUp } ?? false
-        }
-        guard !view.ledgers.allSatisfy({ $0.replicas.contains(where: isRunning) }),
-            view.voters.count(where: isRunning) >= view.majority,
-            let node = world.nodes.first(where: { $0.isUp && $0.inspect { $0.view } == view })
-        else { return }
-        // Assume that the node gives up every ledger it does not hold, because it may not know yet which peers are
-        // running.
-        groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.isHeld(by: node.name) }.map(\.id))
-        node.call {
-            await $0.admin.forceRecovery(abandoningLedgers: true)
-        } _: { [self] outcome in
-            if case .forced? = outcome { giveUpCount += 1 }
-            eventLog.record(world.now, "apus recover --give-up at node \(node.index): \(String(describing: outcome))")
-        }
-    }
-
     private var finalChecker: FinalChecker {
         guard let clients else { preconditionFailure("connectObservers() must run before the final checks") }
         return FinalChecker(
-            world: world, groundTruth: groundTruth, inspector: inspector, submissions: submissions,
-            responseChecker: responseChecker,
+            world: world, groundTruth: groundTruth, inspector: checkers.inspector, submissions: submissions,
+            responseChecker: checkers.responses,
             clients: clients,
-            hasRedisLostData: responseChecker.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
+            hasRedisLostData: checkers.responses.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
     }
 
     /// Runs the simulation until `condition` holds, a violation occurs or `limit` has passed. Returns whether the
@@ -416,15 +359,17 @@ package final class SimulationRun: @unchecked Sendable {
         let budget = world.eventCount + Self.maxEventsPerSecond * UInt64(max(1, limit.milliseconds / 1000))
         world.run(
             until: {
-                if violation != nil || runChecker.firstViolation != nil { return true }
+                if violation != nil || checkers.runs.firstViolation != nil { return true }
                 if world.eventCount > budget {
-                    recordViolation(Violation(.hung, "the event budget was exhausted after \(world.eventCount) events", at: world.now))
+                    recordViolation(
+                        Violation(
+                            .hung, "the event budget was exhausted after \(world.eventCount) events", at: world.now))
                     return true
                 }
                 holds = condition()
                 return holds
             }, atMost: limit)
-        recordViolation(runChecker.firstViolation)
+        recordViolation(checkers.runs.firstViolation)
         return holds
     }
 
@@ -464,7 +409,7 @@ package final class SimulationRun: @unchecked Sendable {
         report.nodes = world.nodes.count
         for (kind, count) in injector.injectedCounts { report.faults[kind.rawValue] = count }
         for (kind, count) in injector.weakenedCounts { report.spared[kind.rawValue] = count }
-        for (cause, count) in runChecker.duplicates { report.duplicates[cause.rawValue] = count }
+        for (cause, count) in checkers.runs.duplicates { report.duplicates[cause.rawValue] = count }
         report.secondsToFaults = faultsAt.map { Double($0.nanoseconds) / 1e9 }
         if let healedAt, let healthyAt { report.secondsToHealth = Double((healthyAt - healedAt).nanoseconds) / 1e9 }
         report.worstGap = gaps.longestSeconds
@@ -473,28 +418,16 @@ package final class SimulationRun: @unchecked Sendable {
             "tasks": counters.accepted, "submissions rejected": counters.rejected, "unconfirmed": counters.unconfirmed,
             "without response": counters.withoutResponse, "lookups": counters.lookups,
             "lookups unavailable": counters.unavailable,
-            "runs": runChecker.runCount, "priority checks": runChecker.priorityChecks,
-            "worker order checks": orderChecker.checkCount, "views": groundTruth.viewCount,
+            "views": groundTruth.viewCount,
             "failovers": groundTruth.failoverCount,
             "node starts": world.nodes.reduce(0) { $0 + $1.startCount },
-            "replica checks": inspector.replicaCheckCount,
-            "entries": inspector.entryCount, "receipts": responseChecker.receiptCount,
-            "outcomes reported": responseChecker.outcomeCount,
             "settings changes": counters.settings, "settings changes applied": counters.settingsDone,
-            "starts during any pause": runChecker.startsDuringAnyPause,
-            "starts in limited queues": queueChecker.limitedStarts,
-            "starts in paused queues": queueChecker.pausedStarts,
-            "pauses confirmed": queueChecker.confirmedPauses,
             "schedule changes": counters.schedules, "schedule changes applied": counters.schedulesDone,
             "callbacks": world.observations.callbacks.count, "firings": submissions.schedules.firings,
-            "firing checks": scheduleChecker.checkCount,
             "subscription changes": counters.subscriptions, "messages": counters.messages,
             "message tasks": submissions.topics.taskCount,
             "workflow additions": world.observations.additions.count + submissions.workflows.additions.count,
             "earlier-state queries": counters.earlierStateQueries,
-            "earlier states": responseChecker.earlierStateCount,
-            "fault-free earlier states": responseChecker.faultFreeEarlierStateCount,
-            "live stats checks": responseChecker.liveStatsChecker.checkCount,
             "task lists": counters.completeLists, "archive records": archiveChecker?.lines.count ?? 0,
             "backups": counters.backups,
             "completions in history": archiveChecker?.completed ?? 0,
@@ -505,8 +438,10 @@ package final class SimulationRun: @unchecked Sendable {
             "attempts suspended": world.observations.runs.count { $0.end == .suspended },
             "workflows retried": scenarioClients?.sent.workflows.values.reduce(0) { $0 + $1.retriesConfirmed } ?? 0,
             "ledgers destroyed": groundTruth.exemptLedgers.count,
-            "forced recoveries": recoveries, "recoveries with --give-up": giveUpCount,
+            "forced recoveries": clusterOperator.recoveryCount,
+            "recoveries with --give-up": clusterOperator.giveUpCount,
         ]
+        report.counts.merge(checkers.counts, uniquingKeysWith: +)
         return report
     }
 }

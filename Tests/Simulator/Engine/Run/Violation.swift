@@ -150,7 +150,8 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .inversion: "a task started before a more urgent task that was ready on the same node"
         case .overtaken: "a worker received a task although an older task had long been ready on some node"
         case .outOfOrder: "tasks with the same ordering key ran concurrently or out of order"
-        case .startUnreported: "an owner did not learn that a task started, so it could not attribute a crash to the task"
+        case .startUnreported:
+            "an owner did not learn that a task started, so it could not attribute a crash to the task"
         case .endlessPoison: "a poison task crashed more nodes than the limit allows"
         case .conflictingViews: "two different views have the same number"
         case .revokedToken: "a node accepts an API token whose revocation was acknowledged"

@@ -46,6 +46,41 @@ package final class SimulatedNode: @unchecked Sendable {
         case powerLoss
     }
 
+    /// The components that exist only while the process runs, and that every start creates again.
+    private struct RunningNode {
+        let core: NodeCore
+        let process: VirtualProcess
+        let api: DirectAPI
+        let links: PeerLinks
+        let nestedHandler: NestedWorkflowHandler
+        let volume: VirtualVolume
+        let results: VirtualVolume
+        /// Nil if the node does not use Redis.
+        let registry: VirtualRegistry?
+    }
+
+    /// The client calls that await a response, each with the closure that fails the call if the process exits.
+    private struct PendingCalls {
+        private var failureHandlers: [UInt64: () -> Void] = [:]
+        private var lastNumber: UInt64 = 0
+
+        /// Adds a call and returns its number.
+        mutating func add(onFailure: @escaping () -> Void) -> UInt64 {
+            lastNumber += 1
+            failureHandlers[lastNumber] = onFailure
+            return lastNumber
+        }
+
+        /// Removes a call, and returns whether it was still pending.
+        mutating func remove(_ number: UInt64) -> Bool { failureHandlers.removeValue(forKey: number) != nil }
+
+        /// Removes all calls, and returns their failure handlers in call order.
+        mutating func takeFailureHandlers() -> [() -> Void] {
+            defer { failureHandlers = [:] }
+            return failureHandlers.sorted { $0.key < $1.key }.map(\.value)
+        }
+    }
+
     static let cluster = "simulated"
     /// The exit reason of a node that shut down because `leave` was called.
     package static let requestedLeaveReason = "stopping"
@@ -58,23 +93,13 @@ package final class SimulatedNode: @unchecked Sendable {
     let historyDirectory = InMemoryHistoryDirectory()
     /// The machine's clocks, which can drift and jump.
     package let clock: VirtualClock
-    package let gossip: Address
-    package let peer: Address
-    package let http: Address
 
     package private(set) var state = State.down(.neverStarted)
     /// The number of times that the node's process was started.
     package private(set) var startCount = 0
-    /// The node's real components. Nil while the node is down.
-    package private(set) var core: NodeCore?
-    private(set) var process: VirtualProcess?
-    /// The HTTP API of the running process, called directly without a server. Nil while the node is down.
-    package private(set) var api: DirectAPI?
-    private var links: PeerLinks?
-    private var nestedHandler: NestedWorkflowHandler?
-    private var volume: VirtualVolume?
-    private var results: VirtualVolume?
-    private var registry: VirtualRegistry?
+    /// Nil while the node is down.
+    private var running: RunningNode?
+    private var pendingCalls = PendingCalls()
     private var random: SeededGenerator
     unowned let world: World
     private let seeds: [Address]
@@ -82,9 +107,6 @@ package final class SimulatedNode: @unchecked Sendable {
     private var keys: KeyRing?
     private var isPowered = true
     private var leaveTimeout = Duration.seconds(25)
-    /// For each pending client call, the closure that fails the call if the process exits.
-    private var calls: [UInt64: () -> Void] = [:]
-    private var lastCall: UInt64 = 0
 
     /// Whether the node belongs to another cluster of the same name, and uses the machine of a stopped node.
     private let isForeign: Bool
@@ -102,13 +124,19 @@ package final class SimulatedNode: @unchecked Sendable {
         self.name = name
         disk = VirtualDisk(settings: world.settings.disk, seed: random.next())
         clock = VirtualClock(timeline: world.timeline, maxDrift: world.settings.drift, seed: random.next())
-        gossip = VirtualNetwork.gossipAddress(index)
-        peer = VirtualNetwork.peerAddress(index)
-        http = VirtualNetwork.httpAddress(index)
         self.random = random
         if !isForeign { world.network.addHost() }
     }
 
+    package var gossip: Address { VirtualNetwork.gossipAddress(index) }
+    package var peer: Address { VirtualNetwork.peerAddress(index) }
+    package var http: Address { VirtualNetwork.httpAddress(index) }
+
+    /// The node's real components. Nil while the node is down.
+    package var core: NodeCore? { running?.core }
+    var process: VirtualProcess? { running?.process }
+    /// The HTTP API of the running process, called directly without a server. Nil while the node is down.
+    package var api: DirectAPI? { running?.api }
     /// The name and current generation of the node. Nil while the node is down.
     package var identity: NodeID? { core?.identity }
     package var isPaused: Bool { process?.state == .paused }
@@ -196,7 +224,7 @@ package final class SimulatedNode: @unchecked Sendable {
         let links = PeerLinks(
             linkSettings, on: VirtualStreamNetwork(on: index, process: process, network: network), scheduler: process)
         let results = VirtualVolume(disk, process: process)
-        registry = (isForeign ? nil : world.redis).map {
+        let registry = (isForeign ? nil : world.redis).map {
             VirtualRegistry($0, on: index, process: process, seed: random.next())
         }
         let platform = NodePlatform(
@@ -226,12 +254,9 @@ package final class SimulatedNode: @unchecked Sendable {
             Timestamp(milliseconds: Int64(clock.microsecondsSince1970 / 1000))
         }
         nested.attach(to: api)
-        (self.api, nestedHandler) = (api, nested)
-        self.process = process
-        self.links = links
-        self.volume = volume
-        self.results = results
-        self.core = core
+        running = RunningNode(
+            core: core, process: process, api: api, links: links, nestedHandler: nested, volume: volume,
+            results: results, registry: registry)
         state = .starting
         Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, process) }
     }
@@ -334,16 +359,17 @@ package final class SimulatedNode: @unchecked Sendable {
     // MARK: Termination
 
     private func terminateProcess(_ downReason: DownReason, keepsPower: Bool) {
-        guard let core, let process else { return }
+        guard let running else { return }
+        let (core, process) = (running.core, running.process)
         world.beforeProcessStops()
         state = .down(downReason)
         world.observations.recordProcessExit(node: index)
         process.markDying()
         world.network.handleProcessExit(on: index, isPowered: keepsPower)
-        world.timeline.runInProcess(process, isOnLoop: true) { links?.closeAllLinks() }
-        volume?.detach(&random)
-        results?.detach(&random)
-        registry?.detach()
+        world.timeline.runInProcess(process, isOnLoop: true) { running.links.closeAllLinks() }
+        running.volume.detach(&random)
+        running.results.detach(&random)
+        running.registry?.detach()
         // Unwind the dying process without visible effects, by failing everything that its tasks wait for.
         core.cancelStopWait()
         Task.detached(executorPreference: process.poolExecutor) { await core.stop() }
@@ -351,17 +377,9 @@ package final class SimulatedNode: @unchecked Sendable {
         core.releaseComponents()
         process.markDead()
         leakedJobs += process.lostJobs
-        nestedHandler?.detachFromAPI()
-        (api, nestedHandler) = (nil, nil)
-        self.core = nil
-        self.process = nil
-        links = nil
-        volume = nil
-        results = nil
-        registry = nil
-        let waiting = calls.keys.sorted().compactMap { calls[$0] }
-        calls = [:]
-        for fail in waiting { world.after(.microseconds(200), fail) }
+        running.nestedHandler.detachFromAPI()
+        self.running = nil
+        for fail in pendingCalls.takeFailureHandlers() { world.after(.microseconds(200), fail) }
     }
 
     // MARK: Clients and checkers
@@ -376,13 +394,11 @@ package final class SimulatedNode: @unchecked Sendable {
             world.after(.microseconds(200)) { completion(nil) }
             return
         }
-        lastCall += 1
-        let number = lastCall
-        calls[number] = { completion(nil) }
+        let number = pendingCalls.add { completion(nil) }
         let service = core.service
         Task.detached(executorPreference: process.poolExecutor) { [self] in
             let value = await body(service)
-            guard self.process === process, process.isAlive, calls.removeValue(forKey: number) != nil else { return }
+            guard self.process === process, process.isAlive, pendingCalls.remove(number) else { return }
             world.after(.microseconds(50)) { completion(value) }
         }
     }

@@ -6,8 +6,7 @@ extension VirtualProcess {
     func sleep(for duration: Duration, isCancellable: Bool = true) async throws(CancellationError) {
         let sleeper = Sleeper()
         timeline.assertThread()
-        lastSleeper += 1
-        let key = lastSleeper
+        let key = sleepers.makeKey()
         let isDone = await withTaskCancellationHandler {
             // Use an unsafe continuation, because some tasks of a killed process never resume, as in a real process.
             await withUnsafeContinuation { (continuation: UnsafeContinuation<Bool, Never>) in
@@ -15,7 +14,7 @@ extension VirtualProcess {
                     return continuation.resume(returning: false)
                 }
                 sleeper.continuation = continuation
-                sleepers[key] = sleeper
+                sleepers.add(sleeper, forKey: key)
                 let wait = clock.trueDuration(max(duration, .zero))
                 sleeper.timer = timeline.schedule(.handler, for: self, at: timeline.now + wait) {
                     sleeper.wake(true)
@@ -26,8 +25,30 @@ extension VirtualProcess {
             sleeper.isCancelled = true
             sleeper.wake(false)
         }
-        sleepers[key] = nil
+        sleepers.remove(key)
         if !isDone { throw CancellationError() }
+    }
+
+    /// The pending `sleep` calls of a process.
+    final class SleeperTable {
+        private var sleepers: [UInt64: Sleeper] = [:]
+        private var lastKey: UInt64 = 0
+
+        fileprivate func makeKey() -> UInt64 {
+            lastKey += 1
+            return lastKey
+        }
+
+        fileprivate func add(_ sleeper: Sleeper, forKey key: UInt64) { sleepers[key] = sleeper }
+
+        fileprivate func remove(_ key: UInt64) { sleepers[key] = nil }
+
+        /// Makes every pending call throw, in call order so that the run stays deterministic.
+        func interruptAll() {
+            for key in sleepers.keys.sorted() { sleepers[key]?.wake(false) }
+        }
+
+        func removeAll() { sleepers = [:] }
     }
 
     /// The state of one pending `sleep` call. `@unchecked`: used only on the simulation thread.

@@ -34,9 +34,54 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     enum ExecutorKind { case actor, loopTask, pool }
 
-    private enum Job {
-        case task(UnownedJob, ExecutorKind)
-        case action(() -> Void)
+    private typealias Job = VirtualJobQueue.Job
+
+    private struct Executors {
+        let actor = VirtualSerialExecutor()
+        let loopTask = VirtualLoopTaskExecutor()
+        let pool = VirtualPoolExecutor()
+    }
+
+    /// The events that arrived while the process was paused, in order.
+    private struct ParkedEvents {
+        private var events: [VirtualTimer] = []
+        /// The number of datagrams among the input, which the receive buffer limits.
+        private(set) var datagramCount = 0
+
+        mutating func add(_ event: VirtualTimer) { events.append(event) }
+
+        mutating func addInput(_ event: VirtualTimer) {
+            add(event)
+            if event.kind == .datagram { datagramCount += 1 }
+        }
+
+        mutating func takeAll() -> [VirtualTimer] {
+            defer { self = ParkedEvents() }
+            return events
+        }
+    }
+
+    /// The virtual time for which work blocks the loop.
+    private struct LoopLoad {
+        private let stepCost: Duration
+        /// The true time until which the loop is blocked.
+        private(set) var busyUntil = Instant.zero
+        private var overrun: Duration?
+
+        init(stepCost: Duration) { self.stepCost = stepCost }
+
+        /// Blocks the loop for the cost of `steps`, and records an overrun if that takes longer than `threshold`.
+        /// Returns false if steps take no time.
+        mutating func charge(steps: Int, at now: Instant, threshold: Duration?) -> Bool {
+            guard stepCost > .zero else { return false }
+            let length = stepCost * steps
+            busyUntil = max(busyUntil, now) + length
+            if let threshold, length > threshold { overrun = length }
+            return true
+        }
+
+        /// Removes and returns the duration of the last overrun. Nil if there is none to report.
+        mutating func takeOverrun() -> Duration? { overrun.take() }
     }
 
     /// The maximum number of jobs in one turn. Exceeding the limit indicates a livelock.
@@ -52,61 +97,50 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     /// The index of the process's node, for the trace.
     let index: Int
     private(set) var state = State.alive
-    private var jobs: [Job] = []
-    private var head = 0
-    private var turnEnd = TurnEnd()
-    /// The true time since which jobs have been waiting in `turnEnd`.
-    private var turnEndSince = Instant.zero
+    private var queue = VirtualJobQueue()
     /// The identity of the running Swift task, or 0. `hop` is the executor on which that task continues next.
     private var running: UInt = 0
     private var hop: (job: UnownedJob, place: ExecutorKind)?
     /// Whether the loop has yielded, and has an event scheduled to continue.
     private var isYielding = false
-    private var parked: [VirtualTimer] = []
+    private var parked = ParkedEvents()
     private var pausedAt: (true: Instant, kind: PauseKind)?
     /// The total time that the machine has slept since the process started.
     private(set) var suspendedFor = Duration.zero
     private var pauseObserver: (threshold: Duration, report: @Sendable (Duration) -> Void)?
     private(set) var lastTurn: Instant
-    private let stepCost: Duration
-    /// The true time until which the loop is blocked by its current work.
-    private var busyUntil = Instant.zero
-    /// The duration of a step that was long enough to report to the pause observer. Nil if there is none to report.
-    private var overrun: Duration?
+    private var load: LoopLoad
     private let jitterSeed: UInt64
     var random: SeededGenerator
     /// The timers of a dying process, which `drainJobs` fires immediately.
     private var timersToDrain: [VirtualTimer] = []
-    /// The pending `sleep` calls by number. Iterated only in sorted order.
-    var sleepers: [UInt64: Sleeper] = [:]
-    var lastSleeper: UInt64 = 0
-    /// The number of jobs that never ran because the process was dead. Their Swift tasks never finish.
-    private(set) var lostJobs = 0
-
-    private let actorExecutor = VirtualSerialExecutor()
-    private let loopTaskExecutor = VirtualLoopTaskExecutor()
-    private let pool = VirtualPoolExecutor()
-    let serialExecutor: UnownedSerialExecutor
+    let sleepers = SleeperTable()
+    private let executors = Executors()
 
     init(timeline: Timeline, clock: VirtualClock, index: Int, stepCost: Duration = .zero, seed: UInt64) {
         self.timeline = timeline
-        self.stepCost = stepCost
+        load = LoopLoad(stepCost: stepCost)
         self.clock = clock
         self.index = index
         random = SeededGenerator(seed: seed)
         jitterSeed = random.next()
         lastTurn = clock.now
-        serialExecutor = actorExecutor.asUnownedSerialExecutor()
-        actorExecutor.process = self
-        loopTaskExecutor.process = self
-        pool.process = self
+        executors.actor.process = self
+        executors.loopTask.process = self
+        executors.pool.process = self
     }
+
+    /// The number of jobs that never ran because the process was dead. Their Swift tasks never finish.
+    var lostJobs: Int { queue.droppedCount }
+    /// The number of datagrams that wait for the paused process.
+    var parkedDatagrams: Int { parked.datagramCount }
 
     // MARK: Scheduler
 
-    var taskExecutor: any TaskExecutor { loopTaskExecutor }
+    var serialExecutor: UnownedSerialExecutor { executors.actor.asUnownedSerialExecutor() }
+    var taskExecutor: any TaskExecutor { executors.loopTask }
     /// The executor for handlers and for client calls.
-    var poolExecutor: any TaskExecutor { pool }
+    var poolExecutor: any TaskExecutor { executors.pool }
     var now: Instant { state == .dying ? clock.now + Self.dyingClockJump : clock.now }
     var boottime: Instant { state == .dying ? clock.boottime + Self.dyingClockJump : clock.boottime }
     var microsecondsSince1970: UInt64 { clock.microsecondsSince1970 }
@@ -115,8 +149,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void) {
         guard isAlive, isCurrent else { return execute(job) }
-        if turnEnd.nextPhase == nil { turnEndSince = timeline.now }
-        turnEnd.add(job, to: phase)
+        queue.addTurnEndJob(job, to: phase, at: timeline.now)
     }
 
     /// Enqueues a job like `execute`, for closures that stay on the simulation thread and need not be `Sendable`.
@@ -183,11 +216,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     private func enqueue(_ job: Job) {
         timeline.assertThread()
-        guard state != .dead else {
-            lostJobs += 1
-            return
-        }
-        jobs.append(job)
+        guard state != .dead else { return queue.recordDroppedJob() }
+        queue.append(job)
         // A job from outside the process, such as a client call or the node's startup, needs an event to start a turn.
         if timeline.current !== self { yield(for: 1000) }
     }
@@ -196,6 +226,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         switch job {
         case .task(let job, let place): run(job, on: place)
         case .action(let action): action()
+        case .turnEnd(let phase): for job in queue.takeTurnEndJobs(phase) { job() }
         }
     }
 
@@ -207,8 +238,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
             timeline.runInProcess(self, isOnLoop: place != .pool) {
                 switch place {
                 case .actor: job.runSynchronously(on: serialExecutor)
-                case .loopTask: job.runSynchronously(on: loopTaskExecutor.asUnownedTaskExecutor())
-                case .pool: job.runSynchronously(on: pool.asUnownedTaskExecutor())
+                case .loopTask: job.runSynchronously(on: executors.loopTask.asUnownedTaskExecutor())
+                case .pool: job.runSynchronously(on: executors.pool.asUnownedTaskExecutor())
                 }
             }
             next = hop
@@ -219,17 +250,13 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     // MARK: Events
 
-    /// The number of datagrams that wait for the paused process.
-    private(set) var parkedDatagrams = 0
-
     /// Delivers input to the process from an event that does not belong to the process. The input is parked if the
     /// process is paused, and dropped if the process has exited.
     func deliver(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
         switch state {
         case .alive: handle(kind, action)
         case .paused:
-            parked.append(VirtualTimer(kind, self, due: timeline.now, detail: 0, timeline: timeline, action))
-            if kind == .datagram { parkedDatagrams += 1 }
+            parked.addInput(VirtualTimer(kind, self, due: timeline.now, detail: 0, timeline: timeline, action))
         case .dying, .dead: break
         }
     }
@@ -239,12 +266,12 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         switch state {
         case .dead, .dying: return false
         case .paused:
-            parked.append(timer)
+            parked.add(timer)
             return false
         case .alive: break
         }
         if timer.kind == .timer, isBusy {
-            timer.due = busyUntil
+            timer.due = load.busyUntil
             timeline.reschedule(timer)
             return false
         }
@@ -262,13 +289,13 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         switch kind {
         case .slice:
             isYielding = false
-            if isBusy { return yield(for: (busyUntil - timeline.now).nanoseconds) }
+            if isBusy { return yield(for: (load.busyUntil - timeline.now).nanoseconds) }
             reportOverrun()
         case .timer:
             runMetered { timeline.runInProcess(self, isOnLoop: true, action) }
         default:
             if isYielding {
-                jobs.append(.action(action))
+                queue.append(.action(action))
             } else {
                 runMetered { timeline.runInProcess(self, isOnLoop: true, action) }
             }
@@ -276,7 +303,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         if !isYielding { runTurn() }
     }
 
-    private var isBusy: Bool { busyUntil > timeline.now }
+    private var isBusy: Bool { load.busyUntil > timeline.now }
 
     /// Runs `work` on the loop, and then blocks the loop for `stepCost` per ledger task that the work visited.
     private func runMetered(_ work: () -> Void) {
@@ -285,56 +312,36 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         let steps = StepMeter.takeCount()
         guard steps > 0, isAlive else { return }
         timeline.recordStepLength(steps, of: index)
-        guard stepCost > .zero else { return }
-        let length = stepCost * steps
-        busyUntil = max(busyUntil, timeline.now) + length
-        if let pauseObserver, length > pauseObserver.threshold { overrun = length }
-        yield(for: (busyUntil - timeline.now).nanoseconds)
+        guard load.charge(steps: steps, at: timeline.now, threshold: pauseObserver?.threshold) else { return }
+        yield(for: (load.busyUntil - timeline.now).nanoseconds)
     }
 
     private func reportOverrun() {
-        guard let length = overrun.take(), let pauseObserver else { return }
+        guard let length = load.takeOverrun(), let pauseObserver else { return }
         timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(length) }
-    }
-
-    /// Enqueues the next end-of-turn phase once the job queue is empty, or all phases if they are overdue.
-    private func enqueueTurnEndJobs() {
-        guard let next = turnEnd.nextPhase else { return }
-        let isOverdue = timeline.now - turnEndSince >= TurnEnd.maxDelay
-        guard isOverdue || head == jobs.count else { return }
-        if isOverdue { turnEndSince = timeline.now }
-        for phase in isOverdue ? TurnPhase.allCases : [next] {
-            jobs.append(.action { [self] in for job in turnEnd.take(phase) { job() } })
-        }
     }
 
     private func runTurn() {
         lastTurn = clock.now
-        enqueueTurnEndJobs()
-        guard head < jobs.count else { return }
-        let first = head
+        queue.enqueueDueTurnEndPhases(at: timeline.now)
+        guard !queue.isEmpty else { return }
+        var jobCount = 0
         timeline.runInProcess(self, isOnLoop: true) {
-            while head < jobs.count {
-                let job = jobs[head]
-                head += 1
+            while let job = queue.takeNext() {
+                jobCount += 1
                 runMetered { run(job) }
                 if isYielding { break }
-                enqueueTurnEndJobs()
-                precondition(head - first < Self.spinLimit, "Node \(index) is in a livelock: its jobs keep enqueuing more jobs.")
-                if head < jobs.count, timeline.shouldYield() {
+                queue.enqueueDueTurnEndPhases(at: timeline.now)
+                precondition(
+                    jobCount < Self.spinLimit, "Node \(index) is in a livelock: its jobs keep enqueuing more jobs.")
+                if !queue.isEmpty, timeline.shouldYield() {
                     yield(for: Int64(1000 + timeline.random.next() % 30_000))
                     break
                 }
             }
         }
-        timeline.trace.mix(UInt64(head - first))
-        if head == jobs.count {
-            jobs.removeAll(keepingCapacity: jobs.count <= 1024)
-            head = 0
-        } else if head > 1024 {
-            jobs.removeSubrange(..<head)
-            head = 0
-        }
+        timeline.trace.mix(UInt64(jobCount))
+        queue.compact()
     }
 
     private func yield(for nanoseconds: Int64) {
@@ -365,9 +372,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         if let pauseObserver, gap > pauseObserver.threshold {
             timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(gap) }
         }
-        let waiting = parked
-        parked = []
-        parkedDatagrams = 0
+        let waiting = parked.takeAll()
         // A real loop may run timers before pending input, or run everything in order, so simulate both cases.
         let timersFirst = timeline.random.next() & 1 == 0
         if timersFirst {
@@ -401,17 +406,16 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         pausedAt = nil
         state = .dying
         pauseObserver = nil
-        let waiting = timeline.removeEvents(of: self) + parked
-        parked = []
+        let waiting = timeline.removeEvents(of: self) + parked.takeAll()
         for timer in waiting {
             switch timer.kind {
             case .timer: timersToDrain.append(timer)
-            case .pool: if let action = timer.takeAction() { jobs.append(.action(action)) }
+            case .pool: if let action = timer.takeAction() { queue.append(.action(action)) }
             default: break
             }
         }
-        for job in turnEnd.takeAll() { jobs.append(.action(job)) }
-        for key in sleepers.keys.sorted() { sleepers[key]?.wake(false) }
+        queue.enqueueAllTurnEndJobs()
+        sleepers.interruptAll()
     }
 
     /// Runs the remaining jobs and timers of a dying process, so that every waiting Swift task finishes.
@@ -424,9 +428,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.runInProcess(self, isOnLoop: true) {
             while budget > 0 {
                 budget -= 1
-                if head < jobs.count {
-                    head += 1
-                    run(jobs[head - 1])
+                if let job = queue.takeNext() {
+                    run(job)
                 } else if timers < timersToDrain.count, timers < Self.maxDyingTimers {
                     timers += 1
                     timersToDrain[timers - 1].takeAction()?()
@@ -436,16 +439,14 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
             }
         }
         timersToDrain = []
-        jobs.removeSubrange(..<head)
-        head = 0
+        queue.releaseFinishedJobs()
     }
 
     /// Drops the remaining jobs and events. No code of the process runs afterwards.
     func markDead() {
         state = .dead
-        lostJobs += jobs.count
-        jobs = []
-        sleepers = [:]
+        queue.dropAll()
+        sleepers.removeAll()
         timeline.retireProcess(self)
     }
 }

@@ -19,6 +19,24 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         let fail: (RegistryError) -> Void
     }
 
+    /// Detects that the server may have lost its data, from a change of its run ID or of the sentinel key.
+    private struct DataLossDetector {
+        private var runID: UInt64?
+        private var sentinel: UInt64?
+
+        /// Records the values that a new connection has read, and returns whether data may have been lost.
+        mutating func recordHandshake(runID: UInt64, sentinel: UInt64, wasCreated: Bool) -> Bool {
+            defer { (self.runID, self.sentinel) = (runID, sentinel) }
+            return wasCreated || (self.sentinel ?? sentinel) != sentinel || (self.runID ?? runID) != runID
+        }
+
+        /// Records the sentinel that a probe has read, and returns whether data may have been lost.
+        mutating func recordProbe(sentinel: UInt64, wasCreated: Bool) -> Bool {
+            defer { self.sentinel = sentinel }
+            return wasCreated || self.sentinel != sentinel
+        }
+    }
+
     let node: Int
     private let redis: VirtualRedis
     private let process: VirtualProcess
@@ -37,8 +55,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     private var timeoutTimer: VirtualTimer?
     private var probe: VirtualTimer?
     private var openedAt = Instant.zero
-    private var runID: UInt64?
-    private var sentinel: UInt64?
+    private var dataLoss = DataLossDetector()
     private var cluster: ClusterID?
     private var registered: RegisteredMember?
 
@@ -103,10 +120,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
             let (isNew, sentinel) = redis.readOrCreateSentinel()
             process.timeline.schedule(.registry, for: process, at: process.timeline.now + responseLatency) { [self] in
                 guard connection == self.connection, state == .connecting else { return }
-                let isFresh =
-                    isNew || self.sentinel.map { $0 != sentinel } ?? false || self.runID.map { $0 != runID } ?? false
-                self.runID = runID
-                self.sentinel = sentinel
+                let isFresh = dataLoss.recordHandshake(runID: runID, sentinel: sentinel, wasCreated: isNew)
                 state = .open
                 failures = 0
                 openedAt = process.now
@@ -203,9 +217,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         send({ $0.readOrCreateSentinel() }) { [self] result in
             // Dropped: the connection reports its own failure.
             guard case .success(let (isNew, value)) = result else { return }
-            let isFresh = isNew || sentinel != value
-            sentinel = value
-            if isFresh { observer(.emptied) }
+            if dataLoss.recordProbe(sentinel: value, wasCreated: isNew) { observer(.emptied) }
         }
     }
 

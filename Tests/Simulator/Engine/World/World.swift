@@ -1,10 +1,7 @@
-package import ApusJournal
-package import ApusNodeCore
-package import ApusPeers
+import ApusNodeCore
 package import ApusPrimitives
 import ApusSecurity
-package import ApusTaskLedger
-package import Logging
+import Logging
 
 /// A simulated cluster in one process and on one thread. Every node runs its real actors, on a virtual clock, network,
 /// disk and Redis. The same settings produce the same sequence of events, which `traceHash` verifies.
@@ -138,68 +135,5 @@ package final class World: @unchecked Sendable {
         timeline.removeAllEvents()
         beforeProcessStops = {}
         network.tap = nil
-    }
-}
-
-/// The configuration of a `World` and its nodes.
-package struct WorldSettings: Sendable {
-    package var seed: UInt64
-    /// The initial number of nodes. All nodes are initially stopped.
-    package var nodes: Int
-    package var slots = 4
-    package var maxQueued = 10_000
-    /// The approximate memory limit for a ledger's idempotency keys, in bytes. Nil uses the production limit.
-    package var maxKeyBytes: Int?
-    /// Limits on the finished tasks that a ledger retains.
-    package var retention = Retention()
-    /// The number of ledgers of departed nodes beyond which a new node reuses the oldest such ledger.
-    package var spareLedgers = Limits.spareLedgers
-    /// The number of tasks that a node processes per step. The default is so small that a failover takes many steps, as
-    /// it would with a million tasks.
-    package var tasksPerStep = 5
-    /// Virtual time that the event loop spends on each task it visits. A high cost makes a thousand tasks as slow as a
-    /// million.
-    package var stepCost = Duration.zero
-    /// Whether each node has its own machine, so that a connection error from a peer's machine is not in itself proof
-    /// of an exit.
-    package var usesSeparateMachines = false
-    package var hasClusterKey = false
-    /// The index of the node that has no handler for `SimulatedHandler.rareType`. Nil if every node has that handler.
-    package var nodeWithoutRareType: Int?
-    /// The number of replicas of each task.
-    package var copies: UInt8 = 2
-    package var hasRedis = true
-    package var sync = SyncPolicy.always
-    package var onSplit = NodeConfiguration.PartitionPolicy.survive
-    package var journalSegmentBytes = 4 << 20
-    package var inlineResultBytes = 64 << 10
-    /// How long a node remembers a task type that no worker serves any longer.
-    package var workerTypeRetention = Limits.workerTypeRetention
-    /// How long a node remembers departed members.
-    package var memberRetention = Duration.seconds(86_400)
-    /// How long the idempotency key of a schedule's firing is retained, in milliseconds.
-    package var firingRetention = Limits.firingKeyMilliseconds
-    /// The queues that each node serves, by node index. A node without an entry serves all queues.
-    package var queues: [Int: [String]] = [:]
-    package var scrubInterval = Duration.seconds(30)
-    package var minCopies = 1
-    package var links = LinkTuning()
-    package var network = NetworkSettings()
-    package var disk = DiskSettings()
-    /// The probability that a node's event loop yields between two jobs.
-    package var yieldChance = 0.05
-    /// The maximum drift of a node's clock, as a fraction of true time. Each node's drift is random.
-    package var drift = 0.01
-    package var trace = TraceOutput.hash
-    /// The minimum level of node log messages that are written to `logSink` and to a text trace.
-    package var logLevel = Logger.Level.critical
-    package var logSink: (@Sendable (_ node: Int, Logger.Level, String) -> Void)?
-
-    /// Whether ledgers evict finished tasks early, so that outcomes soon exist only in Redis.
-    package var hasShortRetention: Bool { hasRedis && retention.cachedOutcomes < Limits.cachedOutcomes }
-
-    package init(seed: UInt64, nodes: Int) {
-        self.seed = seed
-        self.nodes = nodes
     }
 }

@@ -1,0 +1,41 @@
+/// The checkers that observe a simulation while it runs. Checkers that examine only the final state are created at the end.
+struct RunCheckers {
+    let inspector: ClusterInspector
+    let connectivity: ConnectivityTracker
+    let runs: HandlerRunChecker
+    let queues: QueueChecker
+    let workerOrder: WorkerOrderChecker
+    let responses: ResponseChecker
+    let schedules: ScheduleChecker
+
+    init(_ plan: SimulationPlan, _ groundTruth: GroundTruth, _ submissions: Submissions, _ eventLog: EventLog) {
+        inspector = ClusterInspector(groundTruth, submissions, eventLog)
+        queues = QueueChecker(plan, groundTruth, inspector, submissions)
+        workerOrder = WorkerOrderChecker(groundTruth, submissions)
+        connectivity = ConnectivityTracker(groundTruth, isEnabled: plan.checksFence)
+        runs = HandlerRunChecker(plan, groundTruth, inspector, submissions, connectivity)
+        responses = ResponseChecker(groundTruth, inspector, submissions)
+        schedules = ScheduleChecker(plan, groundTruth)
+    }
+
+    /// The number of times that each check applied, by its name in the report.
+    var counts: [String: Int] {
+        [
+            "runs": runs.runCount,
+            "priority checks": runs.priorityChecks,
+            "worker order checks": workerOrder.checkCount,
+            "replica checks": inspector.replicaCheckCount,
+            "entries": inspector.entryCount,
+            "receipts": responses.receiptCount,
+            "outcomes reported": responses.outcomeCount,
+            "starts during any pause": runs.startsDuringAnyPause,
+            "starts in limited queues": queues.limitedStarts,
+            "starts in paused queues": queues.pausedStarts,
+            "pauses confirmed": queues.confirmedPauses,
+            "firing checks": schedules.checkCount,
+            "earlier states": responses.earlierStateCount,
+            "fault-free earlier states": responses.faultFreeEarlierStateCount,
+            "live stats checks": responses.liveStatsChecker.checkCount,
+        ]
+    }
+}

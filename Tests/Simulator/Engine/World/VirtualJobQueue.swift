@@ -1,0 +1,76 @@
+import ApusEventLoop
+import ApusPrimitives
+
+/// The FIFO run queue of a `VirtualProcess`, together with the jobs that wait for the end of the turn.
+struct VirtualJobQueue {
+    enum Job {
+        case task(UnownedJob, VirtualProcess.ExecutorKind)
+        case action(() -> Void)
+        /// Runs the end-of-turn jobs that the phase has by then.
+        case turnEnd(TurnPhase)
+    }
+
+    /// The jobs before `head` have been taken, and stay in the array until it is compacted.
+    private var jobs: [Job] = []
+    private var head = 0
+    private var turnEnd = TurnEnd()
+    /// The true time since which jobs have been waiting in `turnEnd`.
+    private var turnEndSince = Instant.zero
+    /// The number of jobs that will never run.
+    private(set) var droppedCount = 0
+
+    /// Whether no job is ready to run. End-of-turn jobs count only once their phase is enqueued.
+    var isEmpty: Bool { head >= jobs.count }
+
+    mutating func append(_ job: Job) { jobs.append(job) }
+
+    mutating func takeNext() -> Job? {
+        guard !isEmpty else { return nil }
+        head += 1
+        return jobs[head - 1]
+    }
+
+    /// Releases the taken jobs if the queue is empty or many have accumulated.
+    mutating func compact() {
+        if head == jobs.count {
+            jobs.removeAll(keepingCapacity: jobs.count <= 1024)
+            head = 0
+        } else if head > 1024 {
+            releaseFinishedJobs()
+        }
+    }
+
+    mutating func releaseFinishedJobs() {
+        jobs.removeSubrange(..<head)
+        head = 0
+    }
+
+    mutating func recordDroppedJob() { droppedCount += 1 }
+
+    mutating func dropAll() {
+        droppedCount += jobs.count
+        jobs = []
+    }
+
+    // MARK: End of the turn
+
+    mutating func addTurnEndJob(_ job: @escaping @Sendable () -> Void, to phase: TurnPhase, at now: Instant) {
+        if turnEnd.nextPhase == nil { turnEndSince = now }
+        turnEnd.add(job, to: phase)
+    }
+
+    /// Enqueues the next end-of-turn phase once the queue is empty, or all phases if they are overdue.
+    mutating func enqueueDueTurnEndPhases(at now: Instant) {
+        guard let next = turnEnd.nextPhase else { return }
+        let isOverdue = now - turnEndSince >= TurnEnd.maxDelay
+        guard isOverdue || head == jobs.count else { return }
+        if isOverdue { turnEndSince = now }
+        for phase in isOverdue ? TurnPhase.allCases : [next] { jobs.append(.turnEnd(phase)) }
+    }
+
+    mutating func enqueueAllTurnEndJobs() {
+        for job in turnEnd.takeAll() { jobs.append(.action(job)) }
+    }
+
+    mutating func takeTurnEndJobs(_ phase: TurnPhase) -> [@Sendable () -> Void] { turnEnd.take(phase) }
+}
