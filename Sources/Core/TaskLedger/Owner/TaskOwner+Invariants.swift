@@ -26,37 +26,37 @@ extension TaskOwner {
                 } else if record.status == .pending {
                     if leases.revoked[record.id] == nil { queued[record.spec.queue, default: 0] += 1 }
                 } else if leases.revoked[record.id] != nil, record.status == .processing {
-                    return "\(record.id) runs while it is fenced"
+                    return "\(record.id) is running while fenced"
                 }
                 if record.status == .processing { leased.append(record.id) }
                 if (record.lease != nil) != (record.status == .processing) {
-                    return "\(record.id) has a lease as \(record.status)"
+                    return "\(record.id) has a lease in state \(record.status)"
                 }
                 if record.status != .blocked, (record.due != nil) != (record.status == .scheduled) {
-                    return "\(record.id) is due as \(record.status)"
+                    return "\(record.id) has a due time in state \(record.status)"
                 }
             }
             if queued != owned.readyCountByQueue {
-                return "the ready queue has \(owned.readyCountByQueue) of \(owned.primary.id), counted \(queued)"
+                return "the ready queue records \(owned.readyCountByQueue) tasks of \(owned.primary.id), but a recount gives \(queued)"
             }
             if let violation = owned.retention.firstViolation(in: owned) ?? timerViolation(in: owned) {
                 return violation
             }
             if owned.fencedUntil == nil { unfenced.merge(queued, uniquingKeysWith: +) }
             if depth != state.queues.statusCounts {
-                return "statusCountsByQueue of \(owned.primary.id) is \(state.queues.statusCounts), counted \(depth)"
+                return "statusCountsByQueue of \(owned.primary.id) is \(state.queues.statusCounts), but a recount gives \(depth)"
             }
             if open != state.usage.unfinishedCount {
-                return "unfinishedCount of \(owned.primary.id) is \(state.usage.unfinishedCount), counted \(open)"
+                return "unfinishedCount of \(owned.primary.id) is \(state.usage.unfinishedCount), but a recount gives \(open)"
             }
-            if cost != state.usage.cost { return "cost of \(owned.primary.id) is \(state.usage.cost), counted \(cost)" }
-            if leased.sorted() != state.leased { return "leased of \(owned.primary.id) is \(state.leased)" }
+            if cost != state.usage.cost { return "cost of \(owned.primary.id) is \(state.usage.cost), but a recount gives \(cost)" }
+            if leased.sorted() != state.leased { return "the leased set of \(owned.primary.id) is wrong: \(state.leased)" }
         }
         if unfenced != scheduler.readyCountByQueue {
-            return "readyCountByQueue is \(scheduler.readyCountByQueue), counted \(unfenced)"
+            return "readyCountByQueue is \(scheduler.readyCountByQueue), but a recount gives \(unfenced)"
         }
         let pending = unfenced.reduce(0) { $0 + (scheduler.ready.isBlocked($1.key) ? 0 : $1.value) }
-        if pending != readyCount { return "readyCount is \(readyCount), counted \(pending)" }
+        if pending != readyCount { return "readyCount is \(readyCount), but a recount gives \(pending)" }
         if let violation = readyQueueViolation() ?? typeGateViolation() { return violation }
         for attempt in leases.unverified.values where lease(of: attempt) == nil {
             return "the unverified attempt of \(attempt.id) has no lease"
@@ -83,7 +83,7 @@ extension TaskOwner {
     private func readyQueueViolation() -> String? {
         let queued = ledgers.reduce(0) { $0 + $1.readyCountByQueue.values.reduce(0, +) }
         if queued != scheduler.ready.count {
-            return "the ready queue has \(scheduler.ready.count) tasks, counted \(queued)"
+            return "the ready queue records \(scheduler.ready.count) tasks, but a recount gives \(queued)"
         }
         var remaining = scheduler.ready
         for type in scheduler.gates.byType.keys { remaining.setTypeBlocked(false, type) }
@@ -96,7 +96,7 @@ extension TaskOwner {
             guard readyTask(for: item) != nil else { return "\(item.id) is queued for other nodes, but is not ready" }
             count += 1
         }
-        return count == readyCount ? nil : "the ready queue has \(count) tasks, counted \(readyCount)"
+        return count == readyCount ? nil : "the ready queue records \(count) tasks, but a recount gives \(readyCount)"
     }
 
     /// Checks that each type gate lists exactly the running tasks of its type.
@@ -108,7 +108,7 @@ extension TaskOwner {
                     running[record.id] = owned.primary.id
                 }
             }
-            if running != gate.running { return "\(gate.running.count) tasks of \(type) run, counted \(running.count)" }
+            if running != gate.running { return "\(gate.running.count) tasks of \(type) are recorded as running, but a recount gives \(running.count)" }
         }
         return nil
     }
