@@ -16,7 +16,7 @@ import Testing
             let subcommands = command.configuration.subcommands
             return try #require(
                 subcommands.first { $0._commandName == word || $0.configuration.aliases.contains(String(word)) },
-                "there is no `\(words)` any more")
+                "the command `\(words)` no longer exists")
         }
     }
 

@@ -157,7 +157,7 @@ struct StatusReportTests {
         let lines = lines(
             StatusReport(cluster: try document(states: ["joining", "absent", "alive"]), local: nil, now: Self.now))
         #expect(lines[1].contains("1 of 3 nodes alive"))
-        #expect(lines.contains { $0.hasPrefix("node-1  rejoining") }, "a voter that is back, and not listed yet")
+        #expect(lines.contains { $0.hasPrefix("node-1  rejoining") }, "a voter that has returned but is not listed yet")
         #expect(lines.contains { $0.hasPrefix("node-2  absent") })
     }
 

@@ -21,7 +21,7 @@ import Testing
     @Test func eachFailoverPhaseIsReportedOnce() throws {
         var tracker = ClusterChangeTracker()
         var cluster = SampleCluster()
-        #expect(tracker.update(try cluster.document(), at: try time(1)).isEmpty, "how it is, is in the report")
+        #expect(tracker.update(try cluster.document(), at: try time(1)).isEmpty, "the report shows the current state")
 
         cluster.nodes[1].state = "dead"
         cluster.nodes[1].since = 2.17
@@ -80,7 +80,7 @@ import Testing
         queues.queues = sample.queues
         report.queues = queues
         #expect(report.lines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s in queue mail")
-        #expect(!report.lines(isWide: false, terminal: terminal).contains { $0.contains("lost") }, "nothing to say")
+        #expect(!report.lines(isWide: false, terminal: terminal).contains { $0.contains("lost") }, "there is nothing to print")
         #expect(LongestWait(sample.queues.filter(\.settings.isPaused))?.text == "15m in queue reports (paused)")
     }
 

@@ -52,7 +52,7 @@ import Testing
         #expect(lines[1] == "node-1 ■■□□  node-2 ■■□□  node-3 ■■□□  ")
         #expect(lines[2].hasPrefix("[1:types]  2:queues   3:nodes   4:failed"))
         #expect(lines[4].contains("TYPE") && lines[4].contains("SLOT TIME▾") && lines[4].hasSuffix(" FAILED"))
-        #expect(rowNames(lines) == ["resize-photo", "email", "report"], "a type that nobody uses is left out")
+        #expect(rowNames(lines) == ["resize-photo", "email", "report"], "an unused task type is omitted")
         #expect(lines[5].hasPrefix("  resize-photo"))
         #expect(lines[5].contains(" 8.1      5  ████") && lines[5].hasSuffix(" 0.3s      0.9s     0.0%"))
         #expect(lines[7].contains("12ms        5m"))
@@ -119,10 +119,10 @@ import Testing
         cluster.nodes[0].completed = 300
         data.history.add(try cluster.sample(at: 4))
         let nodes = lines(data, &state)
-        #expect(nodes[1].hasPrefix("node-2 dead 4s  node-1"), "who is lost comes first")
+        #expect(nodes[1].hasPrefix("node-2 dead 4s  node-1"), "lost nodes are listed first")
         #expect(rowNames(nodes) == ["node-1", "node-2", "node-3"])
         #expect(nodes[5].contains("■■□□") && nodes[5].contains("2/4    50.0"))
-        #expect(nodes[6].contains("dead") && !nodes[6].contains("0"), "nobody knows what it does")
+        #expect(nodes[6].contains("dead") && !nodes[6].contains("0"), "the node's activity is unknown")
     }
 
     @Test func jsonHasNumbersInPlaceOfFormattedText() throws {
@@ -148,7 +148,7 @@ import Testing
         list.updateRows(["c", "d", "a", "b"], at: 10)
         #expect(list.order == ["c", "d", "a", "b"] && list.selected == "b")
         list.updateRows(["b", "c", "d", "a"], at: 11)
-        #expect(list.order.first == "c", "not twice in 2 s")
+        #expect(list.order.first == "c", "at most once in 2 s")
         list.updateRows(["c"], at: 20)
         #expect(list.selected == nil && list.order == ["c"])
     }
@@ -203,7 +203,7 @@ import Testing
         #expect(state.handleKey(.enter) == .load)
         #expect(lines(more, &state)[2].hasSuffix("› task"))
         #expect(state.handleKey(.character("q")) == .load && state.handleKey(.character("q")) == .load)
-        #expect(state.layer.list.selected == "resize-photo", "as it was left")
+        #expect(state.layer.list.selected == "resize-photo", "the previous state is restored")
     }
 
     @Test func nodePageShowsOwnerOfEachTask() throws {

@@ -19,7 +19,7 @@ import Testing
     @Test func textIsWrappedAtLineWidth() {
         #expect(ScreenText.hardWrapped("abcdefg", to: 3) == ["abc", "def", "g"])
         #expect(ScreenText.hardWrapped("日本語", to: 5) == ["日本", "語"])
-        #expect(ScreenText.hardWrapped("日本", to: 1) == ["日本"], "it does not go on for ever")
+        #expect(ScreenText.hardWrapped("日本", to: 1) == ["日本"], "the output is bounded")
         #expect(ScreenText.hardWrapped("", to: 3) == [""])
     }
 
@@ -103,6 +103,6 @@ import Testing
         #expect(screen.lines == ["$ status --watch", "event", "0", "1", "2", "3", ""])
         #expect(!region.renderUpdate(["x"], columns: 20, rows: 5).contains("\u{1B}[2J"), "nothing is cleared")
         #expect(
-            region.renderUpdate(["x"], columns: 12, rows: 5).contains("\u{1B}[2J"), "the terminal has folded the lines")
+            region.renderUpdate(["x"], columns: 12, rows: 5).contains("\u{1B}[2J"), "the terminal has wrapped the lines")
     }
 }

@@ -87,7 +87,7 @@ struct DrillTests {
         ]
         let report = DrillReport(record)
         #expect(report.rerunCounts == [.interrupted: 1, .fault: 1, .retried: 1, .unexplained: 1])
-        #expect(report.exitCode == 0, "a second run is told, and is no failure")
+        #expect(report.exitCode == 0, "a second run is reported, but is not a failure")
     }
 
     @Test func faultOutsideTaskLifetimeDoesNotExplainRerun() throws {

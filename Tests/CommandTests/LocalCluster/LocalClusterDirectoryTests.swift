@@ -127,6 +127,6 @@ struct LocalClusterDirectoryTests {
         node.lastAction = LocalClusterState.Action(kind: .stopped, at: now - 300)
         #expect(node.processStatus.text(at: now) == "stopped 5m ago")
         node.lastAction = LocalClusterState.Action(kind: .paused, at: now)
-        #expect(node.processStatus == .exited, "it ended while it was paused")
+        #expect(node.processStatus == .exited, "the process exited while paused")
     }
 }

@@ -33,7 +33,7 @@ import Testing
     @Test func releasedDirectoryIsReusedWithSameName() throws {
         let first = try claimDirectory()
         try writeIdentityFile(first.path, first.name.rawValue)
-        #expect(try claimDirectory().name != first.name, "it is in use")
+        #expect(try claimDirectory().name != first.name, "the address is in use")
         first.lock.release()
         let again = try claimDirectory()
         #expect(again.name == first.name && again.path == first.path)

@@ -151,7 +151,7 @@ struct NodeSettingsTests {
     ])
     func validSyncPolicyIsParsed(text: String, policy: SyncPolicy) throws {
         #expect(try settings(flags: [.sync: text]).configuration.sync == policy)
-        #expect(SyncPolicy(setting: policy.setting) == policy, "what is shown can be said")
+        #expect(SyncPolicy(setting: policy.setting) == policy, "every displayed value is accepted as input")
     }
 
     @Test(arguments: [
