@@ -66,7 +66,7 @@ struct FileTests {
         }
     }
 
-    @Test(.enabled(if: geteuid() != 0, "root may write to what is read-only"))
+    @Test(.enabled(if: geteuid() != 0, "root can write to read-only files"))
     func replaceFailsInReadOnlyDirectory() async throws {
         try await withTemporaryDirectory { directory in
             chmod(directory, 0o500)
@@ -89,7 +89,7 @@ struct FileTests {
             var status = stat()
             #expect(fstat(descriptor, &status) == 0)
             #expect(status.st_size == 0)
-            #expect(result == 0 && status.st_blocks * 512 >= 1 << 20, "this file system reserves nothing")
+            #expect(result == 0 && status.st_blocks * 512 >= 1 << 20, "this file system does not preallocate space")
             #expect(DurableFile.reserveSpace(1, for: -1) == -1 && errno == EBADF)
         }
     }
