@@ -131,7 +131,7 @@ import Testing
         #expect(
             settled.prefix(3) == [.completed(Array(#"{"a" : 1}"#.utf8)), .completed(Array("null".utf8)), .released])
         guard case .failed(let failure)? = settled.last else {
-            Issue.record("it has not failed")
+            Issue.record("the task did not fail")
             return
         }
         #expect(failure.type == "KeyError" && !failure.isRetryable && failure.retryAfter == 2000)

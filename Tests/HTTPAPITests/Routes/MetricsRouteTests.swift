@@ -134,7 +134,7 @@ import Testing
         #expect(slotsWanted(queue(depth: [.pending: 5]) { $0.settings.isPaused = true }) == 0)
         #expect(slotsWanted(queue(depth: [.pending: 5, .processing: 1]) { $0.settings.isPaused = true }) == 1)
         let many = ScalingReport((0..<100).map { _ in queue(depth: [.pending: 1]) }, workers(), at: Self.now)
-        #expect(many.desiredSlots == 1, "they share it")
+        #expect(many.desiredSlots == 1, "the queues share one slot")
     }
 
     @Test func wantedNodesFollowWantedSlotsWithMinimumOfThree() {

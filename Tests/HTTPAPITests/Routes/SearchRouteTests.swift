@@ -78,7 +78,7 @@ import Testing
         }
         let list = try await api(.get, "/api/tasks?metadata.k=v").decoded(as: TaskListDocument.self)
         #expect(list.searchedUntil == Samples.id)
-        #expect(list.nextCursor == Samples.id, "clients that know nothing of it go on, too")
+        #expect(list.nextCursor == Samples.id, "clients that do not know this field can still paginate")
     }
 
     // MARK: Dead letter groups

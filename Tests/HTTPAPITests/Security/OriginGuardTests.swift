@@ -57,7 +57,7 @@ import Testing
     @Test(arguments: ["evil.example", "evil.example:8000", "127.0.0.1.evil.example", "EVIL.example.:80", "1.2.3.com"])
     func dnsRebindingHostIsRejectedOnLoopback(host: String) async {
         #expect(await Self.status(.get, host: host) == 421)
-        #expect(await Self.status(.get, host: host, listeningOn: "0.0.0.0") == nil, "others may reach it by any name")
+        #expect(await Self.status(.get, host: host, listeningOn: "0.0.0.0") == nil, "a server on all interfaces accepts any host name")
     }
 
     @Test(arguments: [
@@ -67,7 +67,7 @@ import Testing
         for method in [.post, .put, .patch, .delete] as [HTTPRequest.Method] {
             #expect(await Self.status(method, origin: origin) == 403)
         }
-        #expect(await Self.status(.get, origin: origin) == nil, "the page does not get the answer")
+        #expect(await Self.status(.get, origin: origin) == nil, "the page cannot read the response")
     }
 
     @Test func crossSiteFormWithoutOriginIsRejected() async {

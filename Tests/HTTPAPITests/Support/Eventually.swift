@@ -11,7 +11,7 @@ func eventually<Value: Sendable>(
         if let value = try await condition() { return value }
         try await Task.sleep(for: .milliseconds(2))
     }
-    Issue.record("not within \(timeout)", sourceLocation: sourceLocation)
+    Issue.record("timed out after \(timeout)", sourceLocation: sourceLocation)
     throw WaitTimeoutError()
 }
 

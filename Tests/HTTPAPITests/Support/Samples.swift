@@ -9,7 +9,7 @@ enum Samples {
     static let time = Timestamp(milliseconds: 1_800_000_000_000)
 
     static func node(_ number: Int) -> NodeName {
-        guard let name = NodeName("node-\(number)") else { preconditionFailure("a valid name") }
+        guard let name = NodeName("node-\(number)") else { preconditionFailure("invalid name") }
         return name
     }
 
