@@ -77,7 +77,7 @@ import Testing
                     let found = try RecoveryResult(disk)
                     guard isLast || isEmpty else {
                         Issue.record(
-                            "bit \(bit) of \(file) went unnoticed, \(found.recordCount) of \(numbered) are found")
+                            "flipping bit \(bit) of \(file) was not detected; \(found.recordCount) of \(numbered) records were recovered")
                         continue
                     }
                     let lost = isLast ? last.records : 0
@@ -85,13 +85,13 @@ import Testing
                         Issue.record("\(found.recordCount): bit \(bit) of \(file)")
                     }
                     if isLast, found.journal.truncation?.offset != last.range.lowerBound {
-                        Issue.record("the cut is \(found.journal.truncation as Any): bit \(bit) of \(file)")
+                        Issue.record("unexpected truncation \(found.journal.truncation as Any): bit \(bit) of \(file)")
                     }
                     truncated += isLast ? 1 : 0
                 } catch JournalRejection.damaged(let rejectedFile, let offset, _) {
                     rejected += 1
                     guard !isLast, !isEmpty, rejectedFile == file, offset <= bit / 8 else {
-                        Issue.record("\(rejectedFile) at \(offset) is refused: bit \(bit) of \(file)")
+                        Issue.record("\(rejectedFile) at \(offset) was rejected: bit \(bit) of \(file)")
                         continue
                     }
                     // The reported offset must be in the group that contains the bit, not in an earlier group.
@@ -99,7 +99,7 @@ import Testing
                 } catch {
                     Issue.record("\(error): bit \(bit) of \(file)")
                 }
-                if !disk.log.isEmpty, isLast == false, !isEmpty { Issue.record("a refused journal was changed") }
+                if !disk.log.isEmpty, isLast == false, !isEmpty { Issue.record("a rejected journal was modified") }
             }
         }
         #expect(truncated == flippedInLastGroup && truncated > 0)

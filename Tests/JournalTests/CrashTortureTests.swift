@@ -39,18 +39,18 @@ let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never
         guard found.recordCount <= result.appended, !isDurable || found.recordCount >= result.durable else {
             throw InvariantViolation(
                 description:
-                    "\(found.recordCount) are found, \(result.durable) were durable, \(result.appended) appended")
+                    "\(found.recordCount) records recovered, \(result.durable) durable, \(result.appended) appended")
         }
         // Recovered records must be durable, and a second recovery must find nothing to truncate.
         let again = try RecoveryResult(disk.afterCrash(.synced, scheduler))
         guard again.recordCount == found.recordCount, again.journal.truncation == nil else {
-            throw InvariantViolation(description: "\(found.recordCount) were told, and then \(again.recordCount)")
+            throw InvariantViolation(description: "\(found.recordCount) records were replayed, followed by \(again.recordCount)")
         }
         let second = try Workload(policy: policy, turns: 3, seed: 99).run(on: disk, scheduler, found)
         let last = try RecoveryResult(disk.afterCrash(.synced, scheduler))
         guard last.recordCount == second.appended, second.closed == true else {
             throw InvariantViolation(
-                description: "\(last.recordCount) of \(second.appended) are found after a second life")
+                description: "\(last.recordCount) of \(second.appended) records were recovered after a second restart")
         }
     }
 
@@ -97,14 +97,14 @@ let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never
                 do {
                     let found = try RecoveryResult(disk)
                     guard found.recordCount >= result.durable else {
-                        Issue.record("\(found.recordCount) are found, \(result.durable) were durable: \(context)")
+                        Issue.record("\(found.recordCount) records recovered, \(result.durable) durable: \(context)")
                         continue
                     }
                     let isHeader = bytes.count == SegmentHeader.bytes
                     let isWhole = torn == length || torn == length - bytes.count
                     let truncatedBytes = isHeader || isWhole ? nil : torn - (length - bytes.count)
                     if found.journal.truncation?.bytes != truncatedBytes {
-                        Issue.record("the cut is \(found.journal.truncation as Any): \(context)")
+                        Issue.record("unexpected truncation \(found.journal.truncation as Any): \(context)")
                     }
                 } catch {
                     Issue.record("\(error): \(context)")
@@ -141,7 +141,7 @@ let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never
                                     survival == .everything && secondSurvival != .everything ? durable : expected
                                 if found.recordCount < minimum || found.recordCount > expected {
                                     Issue.record(
-                                        "\(found.recordCount) of \(minimum) to \(expected) are found: \(context)")
+                                        "\(found.recordCount) records recovered, expected \(minimum) to \(expected): \(context)")
                                 }
                             } catch {
                                 Issue.record("\(error): \(context)")

@@ -113,7 +113,7 @@ struct DiskVolumeTests {
             var status = stat()
             #expect(stat(directory + "/a", &status) == 0)
             #expect(status.st_size == 0)
-            #expect(status.st_blocks * 512 >= 1 << 20, "this file system reserves nothing")
+            #expect(status.st_blocks * 512 >= 1 << 20, "this file system does not preallocate space")
         }
     }
 
@@ -231,7 +231,7 @@ struct DiskVolumeTests {
         try await withTemporaryDirectory { directory in
             var calls = SystemCalls()
             calls.reserve = { _, _ in
-                Issue.record("an attempt at reserving")
+                Issue.record("unexpected attempt to preallocate space")
                 return 0
             }
             calls.freeBytes = { _ in 16 + (256 << 10) }

@@ -38,7 +38,7 @@ import Testing
                     let result = try workload.run(on: volume, scheduler, try RecoveryResult(volume))
                     #expect(result.failures.map(\.code) == [EIO], "\(context)")
                     #expect(result.closed == false, "\(context)")
-                    #expect(volume.log.count == number + 1, "something was done after the error: \(context)")
+                    #expect(volume.log.count == number + 1, "an operation ran after the error: \(context)")
                     for survival in [MemoryVolume.Survival.everything, .synced, .some(seed: UInt64(number))] {
                         let found = try RecoveryResult(volume.afterCrash(survival, scheduler))
                         guard policy == .always || survival == .everything else { continue }

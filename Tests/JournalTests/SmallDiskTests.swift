@@ -33,7 +33,7 @@ struct SmallDiskTests {
     }()
 
     @Test(
-        .enabled(if: canMount, "a file system in memory can be mounted only with the right to"), .timeLimit(.minutes(2))
+        .enabled(if: canMount, "mounting a tmpfs requires privileges"), .timeLimit(.minutes(2))
     )
     func journalSurvivesRealFullDisk() async throws {
         try await withTemporaryDirectory { parent in
@@ -80,7 +80,7 @@ struct SmallDiskTests {
                     }
                 }
                 while await append() { if appended > 200 { break } }
-                #expect(appended < 110, "1 MiB holds no more")
+                #expect(appended < 110, "the 1 MiB disk is full")
                 let isFull: Bool = await loop.wait { $0(journal.isFull) }
                 #expect(isFull)
                 #expect(events.withLock { $0.first } == true)

@@ -7,7 +7,7 @@ import Testing
 let owner = StoreHolder(name: name("node-1"), store: StoreID(0x0123_4567_89AB_CDEF))
 
 func name(_ text: String) -> NodeName {
-    guard let name = NodeName(text) else { preconditionFailure("\(text) is no name") }
+    guard let name = NodeName(text) else { preconditionFailure("invalid name: \(text)") }
     return name
 }
 
@@ -70,11 +70,11 @@ struct RecoveryResult {
             case .snapshotBegan(let number, let isComplete):
                 guard isComplete else { return }
                 guard isFirst else {
-                    throw InvariantViolation(description: "history is told before a complete snapshot")
+                    throw InvariantViolation(description: "history was replayed before a complete snapshot")
                 }
                 openComplete = number
             case .snapshotEnded(let number):
-                guard openComplete == number else { throw InvariantViolation(description: "an end without a begin") }
+                guard openComplete == number else { throw InvariantViolation(description: "a snapshot ends without having started") }
                 guard parts > 0 else { throw InvariantViolation(description: "a complete snapshot without its state") }
                 openComplete = nil
                 complete += 1
@@ -90,20 +90,20 @@ struct RecoveryResult {
                 case .state(let through, let part, let count):
                     guard openComplete != nil else { return }
                     guard part == parts, part < count else {
-                        throw InvariantViolation(description: "part \(part) of a state")
+                        throw InvariantViolation(description: "unexpected state part \(part)")
                     }
                     parts = part + 1
                     // Numbered records that were appended after the begin marker may precede the state.
                     guard next == 0 || part > 0 || next >= through else {
                         throw InvariantViolation(
-                            description: "\(next) numbered records, but the state stands for \(through)")
+                            description: "\(next) numbered records, but the state represents \(through)")
                     }
                     next = max(next, through)
                 }
             }
         }
         guard openComplete == nil else {
-            throw InvariantViolation(description: "a snapshot is complete, and does not end")
+            throw InvariantViolation(description: "a complete snapshot has no end record")
         }
         recordCount = next
         snapshots = complete
@@ -198,9 +198,9 @@ struct Workload {
 
     private func checkInvariants(_ volume: MemoryVolume, _ result: WorkloadResult) throws {
         guard !result.failures.contains(where: { $0.operation == "out of order" }) else {
-            throw InvariantViolation(description: "completions were called in another order")
+            throw InvariantViolation(description: "completions were called out of order")
         }
-        guard result.failures.count <= 1 else { throw InvariantViolation(description: "a failure was told twice") }
+        guard result.failures.count <= 1 else { throw InvariantViolation(description: "a failure was reported twice") }
         guard volume.isCrashed || !closes || result.completions == result.expectedCompletions else {
             throw InvariantViolation(
                 description: "\(result.expectedCompletions - result.completions) completions were never called")
