@@ -30,7 +30,7 @@ import Testing
         #expect(rig.machine.member(name("b"))?.id == id("b"))
         var other = GossipRig()
         let greeted = other.receive(.join, [alive("b")], from: "b", cluster: 5)
-        #expect(greeted == [], "a node without a cluster joins only whom it has asked")
+        #expect(greeted == [], "a node without a cluster joins only through peers that it contacted")
         #expect(other.machine.members.count == 1)
     }
 

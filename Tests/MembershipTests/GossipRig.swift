@@ -3,7 +3,7 @@ import ApusPrimitives
 @testable import ApusMembership
 
 func name(_ text: String) -> NodeName {
-    guard let name = NodeName(text) else { preconditionFailure("\(text) is no name") }
+    guard let name = NodeName(text) else { preconditionFailure("invalid name: \(text)") }
     return name
 }
 

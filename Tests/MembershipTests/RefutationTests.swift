@@ -79,7 +79,7 @@ import Testing
         for generation in [11, .max] as [UInt64] {
             let rival = id("a", generation)
             let challenge = rig.receive(.gossip, from: "a", generation: generation)
-            #expect(!challenge.contains(.nameTaken(rival)), "one datagram may come from anybody")
+            #expect(!challenge.contains(.nameTaken(rival)), "a single datagram could be forged")
             let sequence = try #require(
                 challenge.sent.compactMap { sent -> UInt32? in
                     if case .ping(let sequence, rival) = sent.message.body { sequence } else { nil }
@@ -112,7 +112,7 @@ import Testing
         }
         var rig = makeIsolatedRig()
         #expect(
-            rig.receiveRumors([alive("a", generation: 11)], from: "b") == [], "an answer would be answered for ever")
+            rig.receiveRumors([alive("a", generation: 11)], from: "b") == [], "replying to a reply would loop forever")
         rig.now = rig.now + rig.machine.settings.nameConflictTimeout
         #expect(rig.receiveRumors([alive("a", generation: 11)], from: "b") == [.nameTaken(id("a", 11))])
         rig = makeIsolatedRig()
@@ -136,7 +136,7 @@ import Testing
         #expect(!rig.receiveRumors([highest], from: "b").contains(.laterGenerationEnded(id("a", generation))))
         rig.now = rig.now + rig.machine.settings.nameConflictTimeout
         #expect(
-            rig.receiveRumors([highest], from: "b").contains(.nameTaken(id("a", generation))), "there is none above it")
+            rig.receiveRumors([highest], from: "b").contains(.nameTaken(id("a", generation))), "there is no higher incarnation")
     }
 
     @Test func messagesFromOwnNameAreIgnored() {

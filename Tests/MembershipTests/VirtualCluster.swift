@@ -230,7 +230,7 @@ struct VirtualCluster {
             nodes[index].generation += 1
             schedule(
                 .event(.restart(Self.node(index, nodes[index].generation))), to: index, after: .milliseconds(5))
-        case .laterGenerationEnded: preconditionFailure("generations only rise here")
+        case .laterGenerationEnded: preconditionFailure("generations must increase")
         case .left: nodes[index].isRunning = false
         case .memberChanged(let record, _):
             memberChangeCount += 1
