@@ -71,7 +71,7 @@ import Testing
             fuzz(.unauthenticatedHosts),
             fuzz(.keys), fuzz(.stalledKeys),
         ]
-        #expect(Set(tags) == Set(MessageTag.allCases), "a new message needs its `fuzz` above")
+        #expect(Set(tags) == Set(MessageTag.allCases), "add a `fuzz` call above for the new message")
         #expect(counts.count { $0 > 0 } > counts.count / 2, "\(counts)")
     }
 }

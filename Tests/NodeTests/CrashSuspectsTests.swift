@@ -35,7 +35,7 @@ import Testing
             #expect(!after.contains(unfinished))
             #expect(
                 !CrashSuspects(in: directory, logger: Logger(label: "test")).contains(unfinished),
-                "it did not run there")
+                "the task did not run on that node")
         }
     }
 
@@ -49,15 +49,15 @@ import Testing
         }
         #expect(
             !isSuspect { $0.recordReport(about: crashed, from: early) },
-            "a link between two others may be all that is lost")
+            "only a link between two other nodes may have failed")
         #expect(isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) })
         #expect(isSuspect { $0.recordReport(about: crashed, from: local) })
         #expect(!isSuspect { $0.recordReport(about: crashed, from: late) })
-        #expect(!isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) }, "that was its other link")
+        #expect(!isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) }, "a second lost link does not start another investigation")
 
         suspects.updateInvestigations { $0.remove(crashed) }
         #expect(isSuspect { $0.recordLostLink(crashed, awaiting: [late]) })
-        #expect(!isSuspect { $0.recordLostLink(late, awaiting: []) }, "who has ended, too, tells nothing")
+        #expect(!isSuspect { $0.recordLostLink(late, awaiting: []) }, "a node that has also exited sends no crash report")
         #expect(isSuspect { $0.recordLostLink(early, awaiting: [local]) })
         #expect(!isSuspect { $0.remove(early) })
     }

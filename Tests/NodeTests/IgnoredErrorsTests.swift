@@ -14,7 +14,7 @@ import Testing
                 reason, at: source, "it stays", raisesWarning: source == .resultFile, now: .zero + .seconds(seconds))
         }
         recordError("error 0", 0)
-        #expect(errors.warnings(at: .zero + .seconds(1)) == [], "it may be over")
+        #expect(errors.warnings(at: .zero + .seconds(1)) == [], "the error may have cleared")
         for second in 1..<60 { recordError("error \(second)", Int64(second)) }
         recordError("another place", 1, .registry)
         #expect(log.lines.withLock { $0 } == ["error 0, 0 unlogged", "another place, 0 unlogged"])

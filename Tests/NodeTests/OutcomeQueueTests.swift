@@ -17,6 +17,6 @@ import Testing
         while let id = queue.popFirst() { remaining.insert(id) }
         #expect(
             (9_900..<10_000 as Range<UInt64>).allSatisfy { remaining.contains(Self.task($0)) },
-            "what they have is written")
+            "the newest outcomes are kept for writing")
     }
 }

@@ -24,9 +24,9 @@ import Testing
     @Test func workerIsSilentShortlyAfterItsConnectionCloses() throws {
         let requestID = presence.recordRequest(try request(), at: instant(0))
         #expect(try snapshot(at: 19).pollingFor == .seconds(19))
-        #expect(try !snapshot(at: 19).isUnresponsive, "its request waits")
+        #expect(try !snapshot(at: 19).isUnresponsive, "the worker's request is pending")
         presence.recordResponse(requestID, isDisconnected: true, at: instant(20))
-        #expect(try !snapshot(at: 24).isUnresponsive, "it may just be asking again")
+        #expect(try !snapshot(at: 24).isUnresponsive, "the worker may be about to poll again")
         #expect(try snapshot(at: 26).isUnresponsive)
         #expect(try snapshot(at: 29).sinceLastContact == .seconds(9))
         #expect(presence.snapshots(at: instant(621)).isEmpty)
@@ -61,7 +61,7 @@ import Testing
             WorkerWarnings.sharedNameWarnings(for: [try snapshot(at: 3)]).first?.contains("use the same name (w)")
                 == true)
         _ = presence.recordRequest(try request(process: 1), at: instant(4))
-        #expect(try !snapshot(at: 120).isNameShared, "nobody has seen the other one for long")
+        #expect(try !snapshot(at: 120).isNameShared, "the other worker has not been seen recently")
     }
 
     @Test func nameIsSharedIfLongPollsKeepReplacingEachOther() throws {
@@ -74,7 +74,7 @@ import Testing
             }
         }
         try sendOverlappingRequests(100, isLost: true, from: 0)
-        #expect(try !snapshot(at: 1).isNameShared, "one process gives its requests up, and asks anew")
+        #expect(try !snapshot(at: 1).isNameShared, "one process cancels its requests and polls again")
         try sendOverlappingRequests(100, isLost: false, from: 20)
         #expect(try snapshot(at: 21).isNameShared)
     }

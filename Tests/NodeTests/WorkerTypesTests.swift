@@ -44,7 +44,7 @@ import Testing
         _ = types.markServed(["a"], at: Self.time(1), renewingAfter: Self.age)
         #expect(types.declare(["a", "b"], at: Self.time(2)).added.map(\.name) == ["b"])
         #expect(types.served == ["a", "b"] && types.declaredAt("b") == Self.time(2) && types.declaredAt("a") == nil)
-        #expect(types.declare(["b"], at: Self.time(9)).added.isEmpty, "it was declared at first")
+        #expect(types.declare(["b"], at: Self.time(9)).added.isEmpty, "the type was declared initially")
         #expect(WorkerTypes(types.fileBytes) == types)
         // The entries also round-trip through the inter-node codec.
         let codec = Codec<[WorkerTypes.Entry]>.servedTypes
