@@ -24,7 +24,7 @@ import Testing
             + [1, 2] + Array("n2".utf8) + [0, 0, 0, 0, 0, 0, 0, 7]
         #expect(full.encoded() == bytes)
         #expect(try Hello(decoding: bytes) == full)
-        #expect(try Hello(decoding: bytes + [1, 2, 3]) == full, "later versions may append")
+        #expect(try Hello(decoding: bytes + [1, 2, 3]) == full, "later versions may append fields")
     }
 
     @Test func longestHelloIsWithinLimit() throws {
@@ -32,7 +32,7 @@ import Testing
         let longest = try Self.makeHello(
             name, generation: .max, clusterName: name, cluster: ClusterID(high: .max, low: .max),
             expected: nodeID(name, .max))
-        #expect(longest.encoded().count < Limits.helloBytes / 2, "leaves room for what later versions append")
+        #expect(longest.encoded().count < Limits.helloBytes / 2, "space remains for fields that later versions append")
     }
 
     @Test func truncatedHelloIsRejected() throws {

@@ -186,7 +186,7 @@ import Testing
             await a.recorder.waitFor(.event(.dialFailed(Peer(id: b, address: address), .connectionRefused))))
         let response = await a.request(Frame(1, []), to: b, within: .seconds(60))
         #expect(response == .failure(.unreachable(.connectionRefused)))
-        #expect(!a.recorder.calls.contains(.processGone(b)), "it was never there")
+        #expect(!a.recorder.calls.contains(.processGone(b)), "the peer was never running, so it did not exit")
         vacant.close()
         await a.shutdown()
     }
