@@ -28,7 +28,7 @@ extension ProcessTests {
                     let node = cluster.nodes[0]
                     let id = try await node.submit("exec", #"{"program": "hold"}"#).id
                     var process: pid_t?
-                    try await cluster.waitUntil("it runs") {
+                    try await cluster.waitUntil("the task is running") {
                         let text = try? String(contentsOfFile: cluster.workDirectory + "/begun", encoding: .utf8)
                         process = text.flatMap { pid_t($0.dropLast()) }
                         return process != nil
@@ -39,7 +39,7 @@ extension ProcessTests {
                         (try? await node.send(.get, "/readyz").status) != 200
                     }
                     try Data().write(to: URL(filePath: cluster.workDirectory + "/go"))
-                    try await cluster.waitUntil("the node has ended") { !node.isAlive }
+                    try await cluster.waitUntil("the node has exited") { !node.isAlive }
                     try await node.reap()
                     try node.start()
                     try await cluster.awaitHealthy()

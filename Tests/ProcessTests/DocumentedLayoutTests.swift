@@ -10,12 +10,12 @@ extension ProcessTests {
                 let (link, file, heading) = match.output
                 let target = file.isEmpty ? page : page.deletingLastPathComponent().appending(path: String(file))
                 guard FileManager.default.fileExists(atPath: target.path) else {
-                    Issue.record("\(name): there is no file for \(link)")
+                    Issue.record("\(name): no file matches \(link)")
                     continue
                 }
                 guard let heading else { continue }
                 let hasHeading = try anchors(of: target).contains(String(heading))
-                #expect(hasHeading, "\(name): there is no heading for \(link)")
+                #expect(hasHeading, "\(name): no heading matches \(link)")
             }
         }
 

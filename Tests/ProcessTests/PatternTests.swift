@@ -125,7 +125,7 @@ extension ProcessTests {
                 // Cancel the worker even if the test fails. Otherwise it would connect to the next cluster at this
                 // address.
                 defer { working.cancel() }
-                try await cluster.waitUntil("the worker has asked") {
+                try await cluster.waitUntil("the worker has polled") {
                     do { try await client.submit(Thumbnail(path: "")) } catch is Refused { return false }
                     return true
                 }
@@ -143,7 +143,7 @@ extension ProcessTests {
                     var tasks: [Task]
                 }
                 let id = try JSONDecoder().decode(Accepted.self, from: order).id
-                try await cluster.waitUntil("the order is undone") {
+                try await cluster.waitUntil("the order is compensated") {
                     let state = try JSONDecoder().decode(
                         Workflow.self, from: try await client.call("GET", "/api/workflows/\(id)"))
                     return state.status == "failed"

@@ -57,7 +57,7 @@ extension ProcessTests {
                 #expect(try await depth(of: "dead", at: node).values.reduce(0, +) == 2050)
 
                 #expect(try await node.send(.patch, "/api/queues/halted", body: #"{"paused": false}"#).status == 200)
-                try await cluster.waitUntil("all of it has run", within: .seconds(60)) {
+                try await cluster.waitUntil("all tasks have run", within: .seconds(60)) {
                     try await depth(of: "halted", at: node)["completed"] == 3503
                 }
                 for id in ["01a2a038-dcfd-77ca-8000-047dcd1671ab", "01a2a038-de48-748f-8000-07ee804ddbf8"] {
@@ -89,7 +89,7 @@ extension ProcessTests {
                 #expect(Self.differences(recorded, actual, name) == [])
                 compared += 1
             }
-            #expect(compared >= 6, "the others have run, or are forgotten by now")
+            #expect(compared >= 6, "the other tasks have run or were evicted")
         }
 
         private static func seconds(_ time: Any?) -> Double? {

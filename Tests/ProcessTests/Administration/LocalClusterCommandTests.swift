@@ -26,7 +26,7 @@ extension ProcessTests {
                 }
             }
             guard actual == code else {
-                throw HarnessError("apus \(arguments) exits with \(actual), not \(code):\n\(output)")
+                throw HarnessError("apus \(arguments) exited with \(actual), expected \(code):\n\(output)")
             }
             return output
         }
@@ -84,7 +84,7 @@ extension ProcessTests {
             let state = try LocalClusterDirectory(environment: ["APUS_HOME": home]).requireState()
             let down = try await apus("down", "--wipe")
             #expect(down.contains("Stopped node-1, node-2, node-3") && down.contains("Stopped Redis"), "\(down)")
-            #expect(!down.lowercased().contains("killed"), "all left by themselves: \(down)")
+            #expect(!down.lowercased().contains("killed"), "all nodes left gracefully: \(down)")
             #expect(state.nodes.allSatisfy { $0.process?.isAlive != true } && state.redis?.process?.isAlive != true)
             #expect(try FileManager.default.contentsOfDirectory(atPath: home).sorted() == ["callback-secrets", "lock"])
         }
@@ -97,7 +97,7 @@ extension ProcessTests {
             #expect(try await apus("top", "--by", "node").contains("\nnode-3 "))
             for signal in [SIGINT, SIGTERM] { try await checkTopRestoresTerminal(after: signal) }
             let watch = try await runPipeline("status --watch | head -n 40")
-            #expect(watch.count { $0.hasPrefix("Cluster: ") } > 1, "until its reader leaves: \(watch)")
+            #expect(watch.count { $0.hasPrefix("Cluster: ") } > 1, "the command runs until its reader exits: \(watch)")
 
             #expect(try await apus("queues", "set", "default", "weight=2", "--json").contains(#""weight":2"#))
             #expect(try await apus("schedule", "set", "tick", "noop", "--every", "1h", "--json").hasPrefix("{"))
@@ -115,7 +115,7 @@ extension ProcessTests {
                 FileManager.default.contents(atPath: log).map { String(decoding: $0, as: UTF8.self) } ?? ""
             }
             // `script` gives the program a pseudo-terminal and copies its output to the log.
-            guard let script = findExecutable("script") else { throw HarnessError("there is no `script`") }
+            guard let script = findExecutable("script") else { throw HarnessError("`script` is not installed") }
             let terminal = try launchDetached(
                 script, ["--quiet", "--flush", "--return", "--command", "exec '\(Binary.path())' top", "/dev/null"],
                 environment: Binary.environment.merging(["APUS_HOME": home, "TERM": "xterm"]) { $1 }, log: log)
@@ -147,7 +147,7 @@ extension ProcessTests {
                 last = output
                 return actual == code
             }
-            guard reached else { throw HarnessError("status does not become \(code):\n\(last)") }
+            guard reached else { throw HarnessError("the status did not become \(code):\n\(last)") }
         }
     }
 }

@@ -15,7 +15,7 @@ extension ProcessTests {
                 let response = try await entryNode.send(
                     .put, "/api/nodes/\(other.name)/log-level", body: #"{"level": "trace", "for": 60}"#)
                 #expect(response.status == 200, "\(response.problem)")
-                try await cluster.waitUntil("it says so") { try logContents().contains("log level changed") }
+                try await cluster.waitUntil("the node logs the change") { try logContents().contains("log level changed") }
                 let rejected = try await entryNode.send(
                     .put, "/api/nodes/\(other.name)/log-level", body: #"{"level": "loud"}"#)
                 #expect(rejected.status == 422)
@@ -31,7 +31,7 @@ extension ProcessTests {
                 #expect(
                     try leaveResponse.document(as: StatusDocument.self)
                         == StatusDocument(status: "leaving", node: leavingNode.name))
-                try await cluster.waitUntil("it has ended") { !leavingNode.isAlive }
+                try await cluster.waitUntil("the node has exited") { !leavingNode.isAlive }
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: [entryNode, drained])
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.interruptions == 0 })
 
@@ -40,7 +40,7 @@ extension ProcessTests {
                 #expect(
                     try draining.document(as: StatusDocument.self)
                         == StatusDocument(status: "draining", node: drained.name))
-                try await cluster.waitUntil("it takes nothing more") {
+                try await cluster.waitUntil("the node accepts no more tasks") {
                     try await drained.send(.get, "/readyz").status == 503
                 }
                 #expect(drained.isAlive)
@@ -50,7 +50,7 @@ extension ProcessTests {
                 #expect("\(unknown.problem)".contains("node-1"), "\(unknown.problem)")
                 // A node can also drain itself.
                 #expect(try await entryNode.send(.post, "/api/nodes/\(entryNode.name)/drain").status == 202)
-                try await cluster.waitUntil("nobody takes anything") {
+                try await cluster.waitUntil("no node accepts tasks") {
                     try await entryNode.send(.get, "/readyz").status == 503
                 }
             }

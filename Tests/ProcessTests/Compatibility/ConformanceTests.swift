@@ -39,7 +39,7 @@ extension ProcessTests {
         /// A fixed seed generates the same requests regardless of machine speed. A thorough run uses a random seed.
         private static let seed = isThorough ? Int.random(in: 1...1_000_000) : 1
 
-        @Test(.enabled(if: python != nil, "scripts/test installs schemathesis and names the Python that has it"))
+        @Test(.enabled(if: python != nil, "requires schemathesis, which scripts/test installs and locates"))
         func openAPIDocumentIsValidAndServerConformsToIt() async throws {
             let python = try #require(Self.python)
             let directory = FileManager.default.temporaryDirectory.appending(path: "apus-api-\(UUID().uuidString)").path
@@ -89,7 +89,7 @@ extension ProcessTests {
                         "none", "--warnings", "off", "--seed", String(Self.seed),
                     ], in: directory)
                 #expect(conformance.code == 0, "\(conformance.output.suffix(8000))")
-                for node in cluster.nodes { #expect(node.isAlive, "\(node.name) has ended") }
+                for node in cluster.nodes { #expect(node.isAlive, "\(node.name) has exited") }
                 try await cluster.awaitHealthy()
                 for line in conformance.output.split(separator: "\n") where line.contains("generated") {
                     print("measured: schemathesis: \(line.trimmingCharacters(in: .whitespaces))")

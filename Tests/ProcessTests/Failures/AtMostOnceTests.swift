@@ -15,7 +15,7 @@ extension ProcessTests {
                     "{\"task_type\": \"sleep\", \"delivery\": \"at_most_once\", \"max_retries\": 5, "
                     + "\"payload\": {\"seconds\": 30, \(file)}}"
                 let id = try await cluster.nodes[0].submit([task])[0]
-                try await cluster.waitUntil("it runs") { try cluster.runs().count == 1 }
+                try await cluster.waitUntil("the task is running") { try cluster.runs().count == 1 }
                 let workerName = try #require(try cluster.runs().first?.node)
                 let worker = try #require(cluster.nodes.first { $0.name == workerName })
                 let others = cluster.nodes.filter { $0.name != workerName }
@@ -26,7 +26,7 @@ extension ProcessTests {
                 #expect(finished.status == "failed")
                 #expect(finished.error?.type == "interrupted")
                 #expect(finished.error?.isRetryable == false)
-                #expect(try cluster.runs().count == 1, "it was begun once")
+                #expect(try cluster.runs().count == 1, "the task started once")
 
                 // Restarting the killed node with its stale state must not change the outcome.
                 try worker.start()
@@ -36,7 +36,7 @@ extension ProcessTests {
 
                 let again = try await others[1].send(.post, "/api/tasks/\(id)/retry").document(as: TaskDocument.self)
                 #expect(again.run == 2)
-                try await cluster.waitUntil("the new run has begun") { try cluster.runs().count == 2 }
+                try await cluster.waitUntil("the new run has started") { try cluster.runs().count == 2 }
                 let cancelled = try await others[0].send(.delete, "/api/tasks/\(id)")
                 #expect([200, 202].contains(cancelled.status))
                 let last = try #require(try await cluster.awaitOutcomes(of: [id], from: others).first)
@@ -57,7 +57,7 @@ extension ProcessTests {
                 _ = try await cluster.nodes[1].send(.post, "/api/dead-letters/purge")
                 for (id, node) in zip(ids, cluster.nodes) {
                     let gone = try await node.send(.get, "/api/tasks/\(id)")
-                    #expect(gone.status == 410, "it was there, and has ended")
+                    #expect(gone.status == 410, "the task exists and has finished")
                 }
                 let unknownID = TaskID(high: ids[0].high, low: ids[0].low ^ 1)
                 #expect(try await cluster.nodes[0].send(.get, "/api/tasks/\(unknownID)").status == 404)

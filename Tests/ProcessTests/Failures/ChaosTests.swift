@@ -53,7 +53,7 @@ extension ProcessTests {
             _ tasks: [TaskDocument], _ load: LoadGenerator, _ cluster: LocalCluster, _ windows: FaultWindows
         ) async throws {
             let lost = Set(load.accepted).subtracting(tasks.filter { $0.status == "completed" }.map(\.id))
-            #expect(lost.isEmpty, "accepted and not completed: \(lost.prefix(5))")
+            #expect(lost.isEmpty, "accepted but not completed: \(lost.prefix(5))")
             for task in tasks { load.recordOutcome(task, source: "the owner in the end") }
             // All nodes must report the same outcome.
             for (index, task) in tasks.enumerated() where index % 10 == 0 {
@@ -72,7 +72,7 @@ extension ProcessTests {
             let runs = try cluster.runs()
             #expect(Set(runs.map { "\($0.task) \($0.token)" }).count == runs.count, "a token was used twice")
             let (repeated, unexplained) = windows.classifyReruns(runs)
-            #expect(unexplained.isEmpty, "run again without a cause: \(unexplained.prefix(5))")
+            #expect(unexplained.isEmpty, "rerun without cause: \(unexplained.prefix(5))")
             let documents = try await cluster.nodes[0].cluster()
             let discarded = tasks.reduce(0) { $0 + Int($1.duplicatesDiscarded) }
             reportMeasurement(

@@ -39,7 +39,7 @@ extension ProcessTests {
                 let failover = try #require(document.failovers.first { $0.from == victim.name }?.at.milliseconds)
                 let starts = tasks.filter { victimTasks.contains($0.id) && $0.worker != victim.name }
                     .compactMap(\.startedAt?.milliseconds).filter { $0 >= failover }
-                let first = try #require(starts.min(), "no task of the dead node was run after the takeover")
+                let first = try #require(starts.min(), "no task of the dead node ran after the failover")
                 reportMeasurement(
                     "kill -9 of one of 3 nodes: takeover after \(failover - killedAt) ms, first start of its tasks elsewhere "
                         + "after \(first - killedAt) ms; \(document.recovered) tasks recovered")
@@ -101,7 +101,7 @@ extension ProcessTests {
             let survivors = cluster.nodes.filter { $0 !== victim }
             let initialRuns = try cluster.runs().count
             let ids = try await victim.submit(150, "sleep", #"{"milliseconds": 100, "count_file": "runs.txt"}"#)
-            try await cluster.waitUntil("it is at work") { try cluster.runs().count >= initialRuns + 24 }
+            try await cluster.waitUntil("the node is running tasks") { try cluster.runs().count >= initialRuns + 24 }
             let killedAt = wallClockMilliseconds
             try await victim.kill()
             let tasks = try await cluster.awaitOutcomes(of: ids, from: survivors)
@@ -109,10 +109,10 @@ extension ProcessTests {
             let failovers = try await survivors[0].cluster().failovers
             let failover = try #require(
                 failovers.filter { $0.from == victim.name && $0.at.milliseconds >= killedAt }.map(\.at.milliseconds)
-                    .min(), "no takeover since \(killedAt): \(failovers)")
+                    .min(), "no failover since \(killedAt): \(failovers)")
             let starts = tasks.filter { $0.worker != victim.name }.compactMap(\.startedAt?.milliseconds)
                 .filter { $0 >= failover }
-            let first = try #require(starts.min(), "no task of the dead node was run after the takeover")
+            let first = try #require(starts.min(), "no task of the dead node ran after the failover")
             return (failover - killedAt, first - killedAt)
         }
 

@@ -8,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// With a full disk, a node rejects new tasks with an actionable error, finishes accepted tasks, and loses no data.
-    @Suite(.enabled("small disks can be mounted") { await SmallDisk.isAvailable })
+    @Suite(.enabled("requires permission to mount a small disk") { await SmallDisk.isAvailable })
     struct DiskFull {
         /// The disk size. The journal reserves two segments of 64 MiB at a time.
         private static let megabytes = 200
@@ -39,15 +39,15 @@ extension ProcessTests {
                 try Data(count: try disk.freeBytes - (8 << 20)).write(to: URL(filePath: ballast))
 
                 let running = try await node.submit("sleep", #"{"seconds": 4, "count_file": "runs.txt"}"#)
-                try await cluster.waitUntil("it runs") { try cluster.runs().count == 1 }
+                try await cluster.waitUntil("the task is running") { try cluster.runs().count == 1 }
                 let queued = try await node.submit(20, "sleep", #"{"milliseconds": 200}"#)
                 let (accepted, rejection) = try await submitUntilDiskIsFull(node)
                 reportMeasurement("disk full after \(accepted.count) tasks of half a megabyte")
                 #expect(rejection.status == 507)
                 let problem = try rejection.decoded(as: ProblemDocument.self)
-                #expect(problem.detail.contains("node-1"), "it says whose disk: \(problem.detail)")
+                #expect(problem.detail.contains("node-1"), "the message names the node: \(problem.detail)")
                 #expect(
-                    problem.detail.contains(node.dataDirectory), "it says which folder needs room: \(problem.detail)")
+                    problem.detail.contains(node.dataDirectory), "the message names the full directory: \(problem.detail)")
                 // All accepted tasks must still run.
                 let done = try await cluster.awaitOutcomes(of: queued + [running.id])
                 #expect(done.allSatisfy { $0.status == "completed" })
@@ -57,7 +57,7 @@ extension ProcessTests {
                 try FileManager.default.removeItem(atPath: ballast)
                 let startTime = ContinuousClock.now
                 var more: [TaskID] = []
-                try await cluster.waitUntil("it takes tasks again by itself", within: .seconds(10)) {
+                try await cluster.waitUntil("the node accepts tasks again without intervention", within: .seconds(10)) {
                     let response = try await node.send(.post, "/api/tasks", body: #"{"task_type": "echo"}"#)
                     guard response.status == 202 else { return false }
                     more.append(try response.document(as: AcceptedDocument.self).id)
@@ -101,7 +101,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled("thorough tests are asked for") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
         func nodeWithFullDiskForwardsTasksToPeers() async throws {
             try await LocalCluster.run(.init(smallDiskMegabytes: Self.megabytes)) { cluster in
                 let node = cluster.nodes[0]
@@ -109,7 +109,7 @@ extension ProcessTests {
                 let ballast = disk.hostPath + "/ballast"
                 try Data(count: try disk.freeBytes - (8 << 20)).write(to: URL(filePath: ballast))
                 var ids: [TaskID] = []
-                try await cluster.waitUntil("another node owns what this one is asked to take", within: .seconds(60)) {
+                try await cluster.waitUntil("another node owns the tasks submitted to this node", within: .seconds(60)) {
                     let accepted = try await node.send(.post, "/api/tasks", body: Self.largeTask)
                         .document(as: AcceptedDocument.self)
                     ids.append(accepted.id)
@@ -119,7 +119,7 @@ extension ProcessTests {
                 let tasks = try await cluster.awaitOutcomes(of: small)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
                 // The full node cannot serve as a backup replica either, so the other nodes must stop using it.
-                try await cluster.waitUntil("the full node is nobody's backup", within: .seconds(30)) {
+                try await cluster.waitUntil("the full node is no longer a backup replica", within: .seconds(30)) {
                     var isBackup = false
                     for other in cluster.nodes.dropFirst() {
                         let accepted = try await other.send(.post, "/api/tasks", body: Self.largeTask)
@@ -131,7 +131,7 @@ extension ProcessTests {
                 }
                 try FileManager.default.removeItem(atPath: ballast)
                 try await cluster.awaitHealthy(within: .seconds(20))
-                try await cluster.waitUntil("it takes tasks again by itself", within: .seconds(10)) {
+                try await cluster.waitUntil("the node accepts tasks again without intervention", within: .seconds(10)) {
                     try await node.submit("echo", "1").node == node.name
                 }
                 for id in ids { #expect(try await node.task(id).status == "scheduled") }

@@ -36,7 +36,7 @@ extension ProcessTests {
                     try await cluster.awaitHealthy(survivors, within: .milliseconds(500))
                     #expect(
                         try await survivors[0].cluster().view.number == view,
-                        "nobody was taken for dead, or for a member")
+                        "no node was declared dead or admitted as a member")
 
                     // The original node can rejoin once its address is free again.
                     try await foreignNode.kill()

@@ -16,7 +16,7 @@ extension ProcessTests {
 
         private func expectFailures(_ cluster: LocalCluster, _ nodes: [TestNode]) async throws {
             for node in nodes {
-                try await cluster.waitUntil("all of them have ended, as \(node.name) says") {
+                try await cluster.waitUntil("\(node.name) reports that all tasks have finished") {
                     guard
                         let page = try? await node.get("/api/tasks?task_type=trap&limit=100", as: TaskListDocument.self)
                     else { return false }
@@ -39,7 +39,7 @@ extension ProcessTests {
         {
             try await cluster.waitUntil("\(victim.name) has ended") { !victim.isAlive }
             for node in others {
-                try await cluster.waitUntil("\(node.name) knows what ran there") {
+                try await cluster.waitUntil("\(node.name) knows which tasks ran on the crashed node") {
                     try String(contentsOfFile: node.log, encoding: .utf8).contains("a node died while running tasks")
                 }
             }
@@ -51,7 +51,7 @@ extension ProcessTests {
             options.environment = Self.environment
             try await LocalCluster.run(options) { cluster in
                 _ = try await cluster.nodes[0].submit(json: Self.task)
-                try await cluster.waitUntil("a thief has ended") { cluster.nodes.contains { !$0.isAlive } }
+                try await cluster.waitUntil("a thief has exited") { cluster.nodes.contains { !$0.isAlive } }
                 let others = cluster.nodes.filter(\.isAlive)
                 try await cluster.awaitHealthy(others)
                 try await expectFailures(cluster, others)
@@ -94,7 +94,7 @@ extension ProcessTests {
             try await LocalCluster.run(options) { cluster in
                 let node = cluster.nodes[0]
                 _ = try? await node.submit(json: Self.task)
-                try await cluster.waitUntil("the node has ended", within: .seconds(10)) { !node.isAlive }
+                try await cluster.waitUntil("the node has exited", within: .seconds(10)) { !node.isAlive }
                 try node.start()
                 try await cluster.awaitHealthy()
                 _ = try await node.submit(json: Self.task)

@@ -14,7 +14,7 @@ extension ProcessTests {
                 let others = [cluster.nodes[1], cluster.nodes[2]]
                 let ids = try await leavingNode.submit(
                     300, "sleep", #"{"milliseconds": 100, "count_file": "runs.txt"}"#)
-                try await cluster.waitUntil("the node runs some of them") {
+                try await cluster.waitUntil("the node is running some of the tasks") {
                     try cluster.runs().contains { $0.node == leavingNode.name }
                 }
                 let startTime = ContinuousClock.now
@@ -34,7 +34,7 @@ extension ProcessTests {
 
                 try await cluster.awaitHealthy(others, within: .seconds(10))
                 let state = try await others[0].cluster().members.first { $0.name == leavingNode.name }?.state
-                #expect(state == nil || state == "left", "it did not die: \(state ?? "")")
+                #expect(state == nil || state == "left", "the node was not declared dead: \(state ?? "")")
             }
         }
 
@@ -51,9 +51,9 @@ extension ProcessTests {
                 let node = cluster.nodes[0]
                 // The node has to wait for this task, because no other node can take it over.
                 _ = try await node.submit("sleep", #"{"seconds": 25, "count_file": "runs.txt"}"#)
-                try await cluster.waitUntil("it runs") { try !cluster.runs().isEmpty }
+                try await cluster.waitUntil("the task is running") { try !cluster.runs().isEmpty }
                 try node.signal(SIGTERM)
-                try await cluster.waitUntil("it is leaving") { await !ClusterClient.isReady(node.url) }
+                try await cluster.waitUntil("the node is leaving") { await !ClusterClient.isReady(node.url) }
                 let startTime = ContinuousClock.now
                 #expect(try await node.terminate(within: .seconds(5)) == 128 + SIGTERM)
                 #expect(ContinuousClock.now - startTime < .seconds(2))

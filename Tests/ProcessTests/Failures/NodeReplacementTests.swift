@@ -17,7 +17,7 @@ extension ProcessTests {
                 let old = cluster.nodes[1]
                 let others = [cluster.nodes[0], cluster.nodes[2]]
                 absence == .stopped ? try old.signal(SIGSTOP) : try await old.kill()
-                try await cluster.waitUntil("it is given up") {
+                try await cluster.waitUntil("the old node is declared dead") {
                     try await others[0].cluster().members.contains { $0.name == old.name && $0.state == "dead" }
                 }
                 let new = try old.makeReplacement()
@@ -48,7 +48,7 @@ extension ProcessTests {
                 ])
                 _ = try cluster.redis.execute("FLUSHALL")
                 try fresh.start()
-                try await cluster.waitUntil("all four are one cluster") {
+                try await cluster.waitUntil("all four nodes form one cluster") {
                     let alive = try await cluster.nodes[0].cluster().members.filter { $0.state == "alive" }
                     return alive.map(\.name).contains("fresh")
                 }
@@ -57,7 +57,7 @@ extension ProcessTests {
                 #expect(tasks.allSatisfy { $0.status == "completed" })
                 // A "healthy" status is meaningful only once the node knows all four members.
                 for node in cluster.nodes + [fresh] {
-                    try await cluster.waitUntil("\(node.name) knows all") {
+                    try await cluster.waitUntil("\(node.name) knows all members") {
                         try await node.cluster().members.count == 4
                     }
                     try await cluster.awaitStatus(at: node)

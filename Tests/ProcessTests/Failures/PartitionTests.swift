@@ -8,12 +8,12 @@ import Testing
 extension ProcessTests {
     /// Network faults. Each node runs in its own network namespace, connected by a virtual switch that can block, drop
     /// and delay frames.
-    @Suite(.enabled("network namespaces are permitted") { await NetworkNamespace.isAvailable })
+    @Suite(.enabled("requires network namespaces") { await NetworkNamespace.isAvailable })
     struct Partition {
         private static let task = #"{"task_type": "sleep", "payload": {"milliseconds": 40, "count_file": "runs.txt"}}"#
 
         private func network(of cluster: LocalCluster) throws -> VirtualNetwork {
-            guard let network = cluster.network else { throw HarnessError("this cluster has no network of its own") }
+            guard let network = cluster.network else { throw HarnessError("this cluster has no network namespace") }
             return network
         }
 
@@ -46,7 +46,7 @@ extension ProcessTests {
                     return
                 }
                 guard ContinuousClock.now - startTime < timeout else {
-                    throw HarnessError("\(node.name) still does not refuse after \(timeout); it said last: \(last)")
+                    throw HarnessError("\(node.name) still accepts tasks after \(timeout); last response: \(last)")
                 }
                 try await Task.sleep(for: .milliseconds(100))
             }
@@ -82,7 +82,7 @@ extension ProcessTests {
                 let majority = Array(cluster.nodes.dropLast(count / 2))
                 var ids: [TaskID] = []
                 for node in cluster.nodes { ids += try await node.submit(Array(repeating: Self.task, count: 200)) }
-                try await cluster.waitUntil("all are busy") { try Set(cluster.runs().map(\.node)).count == count }
+                try await cluster.waitUntil("all nodes are busy") { try Set(cluster.runs().map(\.node)).count == count }
                 network.isolate(cluster.nodes.indices.suffix(count / 2).map { $0 }, by: conditions)
 
                 for node in minority {
@@ -98,7 +98,7 @@ extension ProcessTests {
                 }
                 #expect(await trySubmit(to: minority[0])?.status == 503)
                 let later = try cluster.runs().count { run in minority.contains { $0.name == run.node } }
-                #expect(minorityRuns == later, "the minority starts nothing")
+                #expect(minorityRuns == later, "the minority starts no tasks")
                 try await cluster.awaitHealthy(majority, within: .seconds(10))
 
                 network.heal()
@@ -121,7 +121,7 @@ extension ProcessTests {
                 let network = try network(of: cluster)
                 let load = LoadGenerator(cluster)
                 try await load.run {
-                    try await cluster.waitUntil("it works") { load.accepted.count >= 30 }
+                    try await cluster.waitUntil("the cluster is running tasks") { load.accepted.count >= 30 }
                     switch direction {
                     case .outbound:
                         network.cutOneWay(2, 0)
@@ -158,7 +158,7 @@ extension ProcessTests {
             while ContinuousClock.now < end {
                 let startTime = ContinuousClock.now
                 var isStalled = false
-                try await cluster.waitUntil("a task is taken and completed", within: .seconds(10)) {
+                try await cluster.waitUntil("a task is accepted and completed", within: .seconds(10)) {
                     turn += 1
                     let response = try await ClusterClient.send(
                         .post, "/api/tasks?wait=5", to: nodes[turn % nodes.count].url, body: Array(Self.task.utf8),
@@ -176,7 +176,7 @@ extension ProcessTests {
             #expect(waiting <= maxStalled, "\(label)")
         }
 
-        @Test(.enabled("thorough tests are asked for") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
         func flappingLinkDoesNotSplitCluster() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
@@ -228,13 +228,13 @@ extension ProcessTests {
                 let (owner, other) = (cluster.nodes[0], cluster.nodes[1])
                 let payload = #"{"seconds": 3, "count_file": "runs.txt"}"#
                 let ids = try await owner.submit(12, "sleep", payload)
-                try await cluster.waitUntil("the other one has taken some") {
+                try await cluster.waitUntil("the other node has stolen some tasks") {
                     try cluster.runs().contains { $0.node == other.name }
                 }
                 network.cut(0, 1, by: .tcpBlocked)
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: [owner], within: .seconds(15))
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.interruptions == 0 })
-                #expect(try cluster.runs().count == 12, "none has run again")
+                #expect(try cluster.runs().count == 12, "no task ran twice")
                 let members = try await owner.cluster().members
                 #expect(members.allSatisfy { $0.state == "alive" }, "\(members)")
                 network.heal()
@@ -283,7 +283,7 @@ extension ProcessTests {
                 let victim = cluster.nodes[2]
                 let others = Array(cluster.nodes.prefix(2))
                 let ids = try await victim.submit(400, "sleep", #"{"milliseconds": 150, "count_file": "runs.txt"}"#)
-                try await cluster.waitUntil("it is at work") { try cluster.runs().count >= 24 }
+                try await cluster.waitUntil("the node is running tasks") { try cluster.runs().count >= 24 }
                 let pulledAt = wallClockMilliseconds
                 try await network.unplug(2)
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: others)
@@ -341,7 +341,7 @@ extension ProcessTests {
                     }
                     return statuses.sorted()
                 }
-                try await cluster.waitUntil("one goes on, the other does not", within: .seconds(15)) {
+                try await cluster.waitUntil("exactly one node continues", within: .seconds(15)) {
                     try await statuses() == [202, 503]
                 }
                 for _ in 0..<20 {
@@ -367,7 +367,7 @@ extension ProcessTests {
                 }
                 let initialRuns = try cluster.runs().count
                 try await Task.sleep(for: .seconds(2))
-                #expect(try cluster.runs().count == initialRuns, "nobody may start anything")
+                #expect(try cluster.runs().count == initialRuns, "no node may start a task")
                 network.heal()
                 try await cluster.awaitHealthy(within: .seconds(30))
                 try await expectConsistentOutcomes(ids, cluster)

@@ -17,11 +17,11 @@ extension ProcessTests {
                 var ids: [TaskID] = []
                 for node in cluster.nodes { ids += try await node.submit(100, "sleep", payload) }
                 func runCountOfPausedNode() throws -> Int { try cluster.runs().count { $0.node == pausedNode.name } }
-                try await cluster.waitUntil("the node has begun") { try runCountOfPausedNode() > 0 }
+                try await cluster.waitUntil("the node has started tasks") { try runCountOfPausedNode() > 0 }
                 // Suspend the node in the middle of its handlers. If it stopped after a handler was allowed to start
                 // but before the handler logged its start, the test could not determine whether the task was running.
                 let count = try runCountOfPausedNode()
-                try await cluster.waitUntil("the node begins more") { try runCountOfPausedNode() > count }
+                try await cluster.waitUntil("the node starts more tasks") { try runCountOfPausedNode() > count }
                 try await Task.sleep(for: .milliseconds(30))
                 try pausedNode.signal(SIGSTOP)
                 let pauseTime = ContinuousClock.now
@@ -53,8 +53,8 @@ extension ProcessTests {
                 let interrupted = reruns.filter {
                     $0.contains { $0.node == pausedNode.name && runsBeforePause.contains($0) }
                 }
-                #expect(interrupted.count == reruns.count, "only what it was running is run again")
-                #expect(reruns.count <= 4, "no more than its slots")
+                #expect(interrupted.count == reruns.count, "only the tasks that the node was running are rerun")
+                #expect(reruns.count <= 4, "no more reruns than the node has slots")
                 #expect(Set(runs.map { "\($0.task) \($0.token)" }).count == runs.count, "a token was used twice")
                 let discarded = try await cluster.nodes[0].cluster().members.reduce(0) {
                     $0 + Int($1.duplicatesDiscarded ?? 0)
@@ -74,16 +74,16 @@ extension ProcessTests {
                 // Submit more tasks than can finish before the node resumes.
                 let ids = try await pausedNode.submit(600, "sleep", #"{"milliseconds": 200}"#)
                 try pausedNode.signal(SIGSTOP)
-                try await cluster.waitUntil("its ledger is taken over", within: .seconds(10)) {
+                try await cluster.waitUntil("the node's ledger has failed over", within: .seconds(10)) {
                     try await cluster.nodes[0].cluster().failovers.contains { $0.from == pausedNode.name }
                 }
                 try pausedNode.signal(SIGCONT)
-                try await cluster.waitUntil("it takes tasks of its own again", within: .seconds(10)) {
+                try await cluster.waitUntil("the node accepts its own tasks again", within: .seconds(10)) {
                     guard await ClusterClient.isReady(pausedNode.url) else { return false }
                     return try await pausedNode.submit("echo", "1").node == pausedNode.name
                 }
                 let open = try await cluster.nodes[0].cluster().members.reduce(0) { $0 + Int($1.load.open) }
-                #expect(open > 0, "what was taken over was still at work")
+                #expect(open > 0, "the failed-over tasks were still unfinished")
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: cluster.nodes, within: .seconds(60))
                 #expect(tasks.allSatisfy { $0.status == "completed" })
             }

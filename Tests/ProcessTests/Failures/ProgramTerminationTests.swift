@@ -29,16 +29,16 @@ extension ProcessTests {
                     let id = try await cluster.nodes[0].submit([
                         #"{"task_type": "exec", "payload": {"program": "hold"}}"#
                     ])[0]
-                    try await cluster.waitUntil("it runs") { startedPIDs().count == 1 }
+                    try await cluster.waitUntil("the program is running") { startedPIDs().count == 1 }
                     let worker = try await cluster.nodes[0].task(id).worker
                     let killed = try #require(cluster.nodes.first { $0.name == worker })
                     #expect(isRunning(startedPIDs()[0]))
                     try await killed.kill()
-                    try await cluster.waitUntil("it has ended") { !isRunning(startedPIDs()[0]) }
-                    try await cluster.waitUntil("it runs elsewhere") { startedPIDs().count == 2 }
+                    try await cluster.waitUntil("the program has exited") { !isRunning(startedPIDs()[0]) }
+                    try await cluster.waitUntil("the program is running on another node") { startedPIDs().count == 2 }
                     let other = try #require(cluster.nodes.first { $0.name != worker })
                     _ = try await other.send(.delete, "/api/tasks/\(id)")
-                    try await cluster.waitUntil("it has ended there, too") { !isRunning(startedPIDs()[1]) }
+                    try await cluster.waitUntil("the program has also exited on the other node") { !isRunning(startedPIDs()[1]) }
                     #expect(try await cluster.awaitOutcomes(of: [id], from: [other]).first?.status == "cancelled")
                 }
             } catch {

@@ -26,7 +26,7 @@ extension ProcessTests {
                 }
 
                 try await cluster.redis.start()
-                try await expectAllResults(ids, cluster, "after Redis came back empty")
+                try await expectAllResults(ids, cluster, "after Redis restarted empty")
                 _ = try cluster.redis.execute("FLUSHALL")
                 try await expectAllResults(ids, cluster, "after Redis was flushed")
                 try await cluster.awaitHealthy()
@@ -37,7 +37,7 @@ extension ProcessTests {
             try await LocalCluster.run { cluster in
                 #expect(try await cluster.nodes[0].cluster().warnings == [])
                 _ = try cluster.redis.execute("CONFIG", "SET", "maxmemory", "1")
-                try await cluster.waitUntil("all nodes quote Redis") {
+                try await cluster.waitUntil("all nodes report the Redis error") {
                     let document = try await cluster.nodes[0].cluster()
                     return document.status == "degraded"
                         && document.warnings.contains {
@@ -52,8 +52,8 @@ extension ProcessTests {
                 let ids = try await cluster.nodes[0].submit(20, "noop", "null")
                 _ = try await cluster.awaitOutcomes(of: ids)
                 _ = try cluster.redis.execute("CONFIG", "SET", "maxmemory", "0")
-                try await expectAllResults(ids, cluster, "after it had room again")
-                try await cluster.waitUntil("nothing is wrong any more") {
+                try await expectAllResults(ids, cluster, "after Redis had free memory again")
+                try await cluster.waitUntil("all warnings have cleared") {
                     try await cluster.nodes[0].cluster().status == "healthy"
                 }
             }

@@ -44,7 +44,7 @@ extension ProcessTests {
                 for node in cluster.nodes.shuffled(using: &random) { try node.signal(SIGKILL) }
                 for node in cluster.nodes { try await node.reap() }
                 let before = try cluster.runs()
-                #expect(before.count < ids.count / 2, "most of them were still queued")
+                #expect(before.count < ids.count / 2, "most tasks were still queued")
 
                 var returning = cluster.nodes.shuffled(using: &random)
                 switch scenario {
@@ -105,12 +105,12 @@ extension ProcessTests {
         private func checkRuns(
             _ runs: [LocalCluster.HandlerRun], startedBefore count: Int, ids: [TaskID], slots: Int
         ) throws {
-            #expect(Set(runs.map(\.task)) == Set(ids.map(\.description)), "every task was run, and no other")
+            #expect(Set(runs.map(\.task)) == Set(ids.map(\.description)), "exactly the submitted tasks ran")
             #expect(Set(runs.map { "\($0.task) \($0.token)" }).count == runs.count, "a token was used twice")
             let after = Dictionary(grouping: runs.dropFirst(count), by: \.task).values.filter { $0.count > 1 }
             #expect(after.isEmpty, "run twice after the restart: \(after.prefix(3))")
             reportMeasurement("run again after the restart: \(runs.count - ids.count)")
-            #expect(runs.count - ids.count <= 2 * slots, "no more than ran, or was just being recorded")
+            #expect(runs.count - ids.count <= 2 * slots, "only tasks that were running or being recorded are rerun")
         }
 
         @Test func rollingRestartUnderLoadLosesNoTasks() async throws {
@@ -118,7 +118,7 @@ extension ProcessTests {
                 let load = LoadGenerator(cluster)
                 try await load.run {
                     for node in cluster.nodes {
-                        try await cluster.waitUntil("it has work") {
+                        try await cluster.waitUntil("the node has tasks") {
                             try cluster.runs().contains { $0.node == node.name }
                         }
                         try await node.kill()

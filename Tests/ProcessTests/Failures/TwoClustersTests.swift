@@ -25,7 +25,7 @@ extension ProcessTests {
                     }
                     try await left.awaitHealthy()
                     try await right.awaitHealthy()
-                    try await left.waitUntil("each has its results under its own name") {
+                    try await left.waitUntil("each cluster stores its results under its own name") {
                         try left.redis.results(of: leftIDs.map(\.description), cluster: "left") == 50
                             && left.redis.results(of: rightIDs.map(\.description), cluster: "right") == 50
                             && left.redis.results(of: leftIDs.map(\.description), cluster: "right") == 0

@@ -14,7 +14,7 @@ enum Binary {
             let candidate = directory.appending(path: "apus").path
             if FileManager.default.isExecutableFile(atPath: candidate) { return candidate }
         }
-        throw HarnessError("there is no apus beside \(bundlePaths): build it, or say APUS_TEST_BINARY")
+        throw HarnessError("no apus binary next to \(bundlePaths): build it, or set APUS_TEST_BINARY")
     }
 
     /// The version of `apus` that a node runs.
@@ -66,7 +66,7 @@ func exitCode(of process: ProcessIdentity, within timeout: Duration) async throw
     }
     guard hasExited else {
         process.signal(SIGKILL)
-        throw HarnessError("process \(process.pid) has not ended after \(timeout)")
+        throw HarnessError("process \(process.pid) has not exited after \(timeout)")
     }
     let signal = status & 0x7F
     return signal == 0 ? (status >> 8) & 0xFF : 128 + signal

@@ -17,7 +17,7 @@ enum Curl {
             ], environment: Binary.environment, log: output)
         let code = try await exitCode(of: process, within: .seconds(15))
         let text = try String(contentsOfFile: output, encoding: .utf8)
-        guard code == 0 else { throw HarnessError("curl ends with \(code): \(text)") }
+        guard code == 0 else { throw HarnessError("curl exited with \(code): \(text)") }
         var headers: [String: String] = [:]
         for line in text.split(whereSeparator: \.isNewline) {
             guard let colon = line.firstIndex(of: ":") else { continue }

@@ -194,7 +194,7 @@ struct LocalCluster: Sendable {
         _ description: String, within timeout: Duration = .seconds(30), _ condition: () async throws -> Bool
     ) async throws {
         guard try await pollUntil(within: timeout, every: .milliseconds(20), condition) else {
-            throw HarnessError("still not after \(timeout): \(description)")
+            throw HarnessError("timed out after \(timeout) waiting until \(description)")
         }
     }
 
@@ -207,7 +207,7 @@ struct LocalCluster: Sendable {
         let isHealthy = try await pollUntil(within: timeout, every: .milliseconds(20)) {
             for node in selectedNodes {
                 guard node.isAlive else {
-                    throw HarnessError("\(node.name) has ended:\n" + logExcerpt(of: node.log, 10))
+                    throw HarnessError("\(node.name) has exited:\n" + logExcerpt(of: node.log, 10))
                 }
                 do {
                     let readiness = try await node.send(.get, "/readyz")
@@ -232,7 +232,7 @@ struct LocalCluster: Sendable {
         }
         guard !isHealthy else { return }
         let details = lastReports.sorted { $0.key < $1.key }.map { "\n  \($0.key): \($0.value)" }.joined()
-        throw HarnessError("still not after \(timeout): \(names) are one healthy cluster; they said last:\(details)")
+        throw HarnessError("timed out after \(timeout) waiting for \(names) to form one healthy cluster; last status:\(details)")
     }
 
     /// Waits until the node reports exactly one warning that contains all `parts`, such as a cause and its fix. With no
@@ -245,7 +245,7 @@ struct LocalCluster: Sendable {
             guard !parts.isEmpty else { return document.status == "healthy" }
             return document.warnings.count { warning in parts.allSatisfy { warning.contains($0) } } == 1
         }
-        if !isReported { throw HarnessError("\(node.name) does not say \(parts), but \(lastReports)") }
+        if !isReported { throw HarnessError("\(node.name) did not report \(parts); got \(lastReports)") }
     }
 
     /// Waits until the node reports exactly one alert that contains all `parts`.
@@ -255,7 +255,7 @@ struct LocalCluster: Sendable {
             alerts = try await node.get("/api/alerts", as: AlertsDocument.self).alerts.map(\.text)
             return alerts.count { alert in parts.allSatisfy { alert.contains($0) } } == 1
         }
-        if !isReported { throw HarnessError("\(node.name) reports no alert with \(parts), but \(alerts)") }
+        if !isReported { throw HarnessError("\(node.name) reported no alert containing \(parts); got \(alerts)") }
     }
 
     /// Waits until all tasks have finished, querying the selected nodes in rotation and retrying failed requests. The
@@ -298,7 +298,7 @@ struct LocalCluster: Sendable {
             }
             if ContinuousClock.now >= deadline { break }
         }
-        throw HarnessError("task \(id) has not ended; last heard: \(last)")
+        throw HarnessError("task \(id) has not finished; last state: \(last)")
     }
 
     // MARK: Handler runs
@@ -324,7 +324,7 @@ struct LocalCluster: Sendable {
         guard FileManager.default.fileExists(atPath: path) else { return [] }
         return try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n").map { line in
             let words = line.split(separator: " ").map(String.init)
-            guard words.count == 3 else { throw HarnessError("a broken line in \(file): \(line)") }
+            guard words.count == 3 else { throw HarnessError("malformed line in \(file): \(line)") }
             return HandlerRun(task: words[0], token: words[1], node: words[2])
         }
     }

@@ -111,7 +111,7 @@ struct ManualRunner {
     }
 
     private func launchShell(_ command: String, log name: String) throws -> ProcessIdentity {
-        guard let timeout = findExecutable("timeout") else { throw HarnessError("there is no `timeout`") }
+        guard let timeout = findExecutable("timeout") else { throw HarnessError("`timeout` is not installed") }
         let log = supervisor.directory + name
         try? FileManager.default.removeItem(atPath: log)
         let script = #"cd "$0"; curl() { command curl --fail-with-body "$@"; }; eval "$1"; eval "$2""#

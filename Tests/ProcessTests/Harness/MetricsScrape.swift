@@ -31,7 +31,7 @@ struct MetricsScrape {
                 kinds[String(match.output.1)] = String(match.output.2)
             } else if !line.hasPrefix("#") {
                 guard let match = line.wholeMatch(of: /(\w+)(?:\{(.*)\})? (\S+)/), let value = Double(match.output.3)
-                else { throw HarnessError("no series: \(line)") }
+                else { throw HarnessError("not a metric series: \(line)") }
                 var labels: [String: String] = [:]
                 for label in (match.output.2 ?? "").matches(of: /(\w+)="([^"]*)"/) {
                     labels[String(label.output.1)] = String(label.output.2)

@@ -38,7 +38,7 @@ struct NetworkNamespace: Hashable, Sendable {
             log: batch + ".log"
         )
         guard try await exitCode(of: process, within: .seconds(10)) == 0 else {
-            throw HarnessError("ip fails:\n" + logExcerpt(of: batch + ".log", 5))
+            throw HarnessError("ip failed:\n" + logExcerpt(of: batch + ".log", 5))
         }
     }
 
@@ -87,7 +87,7 @@ struct NetworkNamespace: Hashable, Sendable {
     func enter() throws {
         // Swift does not import `setns`, because it is a Linux extension.
         typealias SetNamespace = @convention(c) (Int32, Int32) -> Int32
-        guard let symbol = dlsym(nil, "setns") else { throw HarnessError("there is no setns") }
+        guard let symbol = dlsym(nil, "setns") else { throw HarnessError("setns is unavailable") }
         let descriptor = Glibc.open("/run/netns/" + name, O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { throw HarnessError("open: \(String(cString: strerror(errno)))") }
         defer { close(descriptor) }
@@ -112,7 +112,7 @@ struct NetworkNamespace: Hashable, Sendable {
         }
         thread.start()
         isDone.wait()
-        guard let result = outcome.withLock({ $0 }) else { throw HarnessError("the thread did nothing") }
+        guard let result = outcome.withLock({ $0 }) else { throw HarnessError("the thread returned no result") }
         return try result.get()
     }
 }

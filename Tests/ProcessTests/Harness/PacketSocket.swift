@@ -33,7 +33,7 @@ struct PacketSocket: Sendable {
                 try check(setsockopt(descriptor, SOL_SOCKET, option, &bufferBytes, size), "setsockopt \(option)")
             }
             let index = if_nametoindex(interface)
-            guard index > 0 else { throw HarnessError("there is no interface \(interface)") }
+            guard index > 0 else { throw HarnessError("unknown interface \(interface)") }
             // A `struct sockaddr_ll`. Binding uses only the family, protocol and interface fields.
             var address = [UInt8](repeating: 0, count: 20)
             address.withUnsafeMutableBytes {

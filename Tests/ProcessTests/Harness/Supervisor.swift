@@ -72,7 +72,7 @@ final class Supervisor: Sendable {
     func tearDown() async throws {
         close(pipe)
         guard try await shell.waitForExit(within: .seconds(20)) else {
-            throw HarnessError("the supervisor does not end")
+            throw HarnessError("the supervisor did not exit")
         }
     }
 }

@@ -123,7 +123,7 @@ final class TestNode: Sendable {
     }
 
     func signal(_ number: Int32) throws {
-        guard try process.signal(number) else { throw HarnessError("\(name) has ended: " + logExcerpt(of: log, 10)) }
+        guard try process.signal(number) else { throw HarnessError("\(name) has exited: " + logExcerpt(of: log, 10)) }
     }
 
     func kill() async throws {

@@ -43,14 +43,14 @@ final class TestRedis: Sendable {
             (try? execute("PING")).map { $0 == .text("PONG") } ?? false
         }
         guard isResponding else {
-            throw HarnessError("Redis does not answer: " + logExcerpt(of: directory + "/log", 5))
+            throw HarnessError("Redis did not respond: " + logExcerpt(of: directory + "/log", 5))
         }
     }
 
     func kill() async throws {
         guard let process = process.withLock({ $0 }) else { return }
         process.signal(SIGKILL)
-        guard try await process.waitForExit(within: .seconds(5)) else { throw HarnessError("Redis survives SIGKILL") }
+        guard try await process.waitForExit(within: .seconds(5)) else { throw HarnessError("Redis survived SIGKILL") }
     }
 
     enum Reply: Equatable {
@@ -74,11 +74,11 @@ final class TestRedis: Sendable {
                 connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0
             }
         }
-        guard isConnected else { throw HarnessError("Redis is not there") }
+        guard isConnected else { throw HarnessError("Redis is not running") }
         let request = "*\(command.count)\r\n" + command.map { "$\($0.utf8.count)\r\n\($0)\r\n" }.joined()
         let bytes = Array(request.utf8)
         guard send(descriptor, bytes, bytes.count, Int32(MSG_NOSIGNAL)) == bytes.count else {
-            throw HarnessError("Redis does not listen")
+            throw HarnessError("Redis is not listening")
         }
         var reader = ReplyReader(descriptor: descriptor)
         return try reader.readReply()
@@ -89,7 +89,7 @@ final class TestRedis: Sendable {
         try stride(from: 0, to: ids.count, by: 200).flatMap { start in
             let keys = ids[start..<min(start + 200, ids.count)].map { "apus:\(cluster):result:\($0)" }
             guard case .array(let values) = try execute(["MGET"] + keys) else {
-                throw HarnessError("Redis answers MGET with something else")
+                throw HarnessError("unexpected reply from Redis to MGET")
             }
             return try values.compactMap { value -> TaskDocument? in
                 guard case .text(let text) = value else { return nil }
@@ -127,7 +127,7 @@ private struct ReplyReader {
             var replies: [TestRedis.Reply] = []
             for _ in 0..<max(0, Int(rest) ?? 0) { replies.append(try readReply()) }
             return .array(replies)
-        default: throw HarnessError("Redis says: \(line)")
+        default: throw HarnessError("Redis error: \(line)")
         }
     }
 
@@ -150,7 +150,7 @@ private struct ReplyReader {
     private mutating func fillBuffer() throws {
         var chunk = [UInt8](repeating: 0, count: 65_536)
         let count = recv(descriptor, &chunk, chunk.count, 0)
-        guard count > 0 else { throw HarnessError("Redis went away in the middle of a reply") }
+        guard count > 0 else { throw HarnessError("Redis closed the connection in the middle of a reply") }
         buffer.append(contentsOf: chunk[..<count])
     }
 }

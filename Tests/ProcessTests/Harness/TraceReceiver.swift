@@ -57,7 +57,7 @@ final class TraceReceiver: Sendable {
 
         private func elements(_ value: JSONValue?) throws -> [JSONValue] {
             guard case .array(let elements) = value, !elements.isEmpty else {
-                throw HarnessError("no array: \(value ?? .null)")
+                throw HarnessError("not an array: \(value ?? .null)")
             }
             return elements
         }
@@ -66,33 +66,33 @@ final class TraceReceiver: Sendable {
             func id(_ name: String, _ count: Int) throws -> String {
                 guard case .string(let text) = value[name], text.count == count,
                     text.allSatisfy({ $0.isHexDigit && !$0.isUppercase }), text.contains(where: { $0 != "0" })
-                else { throw HarnessError("\(name) is no id: \(value)") }
+                else { throw HarnessError("\(name) is not an ID: \(value)") }
                 return text
             }
             guard case .integer(let kind) = value["kind"], (1...5).contains(kind) else {
-                throw HarnessError("kind is no number of a kind: \(value)")
+                throw HarnessError("invalid span kind: \(value)")
             }
             for name in ["startTimeUnixNano", "endTimeUnixNano"] {
                 guard case .string(let text) = value[name], let time = Int64(text), time > 1_700_000_000_000_000_000
                 else {
-                    throw HarnessError("\(name) is no text of nanoseconds: \(value)")
+                    throw HarnessError("\(name) is not a string of nanoseconds: \(value)")
                 }
             }
             var attributes: [String: String] = [:]
             for attribute in try elements(value["attributes"]) {
                 guard case .string(let key) = attribute["key"], let attributeValue = attribute["value"] else {
-                    throw HarnessError("no attribute: \(attribute)")
+                    throw HarnessError("invalid attribute: \(attribute)")
                 }
                 if case .string(let text) = attributeValue["stringValue"] { attributes[key] = text }
                 if let number = attributeValue["intValue"] {
                     guard case .string(let text) = number, Int64(text) != nil else {
-                        throw HarnessError("\(key) is a number, and no text")
+                        throw HarnessError("\(key) is a number, expected a string")
                     }
                     attributes[key] = text
                 }
             }
-            guard case .string(let name) = value["name"] else { throw HarnessError("no name: \(value)") }
-            if let code = value["status"]?["code"], code != 2 { throw HarnessError("a status of \(code)") }
+            guard case .string(let name) = value["name"] else { throw HarnessError("missing name: \(value)") }
+            if let code = value["status"]?["code"], code != 2 { throw HarnessError("unexpected status \(code)") }
             return Span(
                 trace: try id("traceId", 32), id: try id("spanId", 16),
                 parent: value["parentSpanId"] == nil ? nil : try id("parentSpanId", 16), name: name,

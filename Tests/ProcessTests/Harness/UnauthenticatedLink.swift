@@ -22,7 +22,7 @@ struct UnauthenticatedLink: ~Copyable {
             bytes.withMemoryRebound(to: sockaddr.self) { connect(descriptor, $0.baseAddress, socklen_t(bytes.count)) }
         }
         guard result == 0 else { throw HarnessError("connect: \(String(cString: strerror(errno)))") }
-        guard let name = NodeName(name) else { throw HarnessError("\(name) is no name") }
+        guard let name = NodeName(name) else { throw HarnessError("invalid name: \(name)") }
         let hello = Hello(
             versions: .current, clusterName: cluster, cluster: nil, node: NodeID(name: name, generation: Generation(1)),
             expected: nil)

@@ -57,7 +57,7 @@ final class WebhookReceiver: Sendable {
                 let seconds = Int64(timestamp), let signatures = value("webhook-signature")
             else { throw HarnessError("a header is missing: \(headers)") }
             guard abs(seconds - wallClockMilliseconds / 1000) < 300 else {
-                throw HarnessError("it was sent at \(seconds)")
+                throw HarnessError("the timestamp \(seconds) is out of range")
             }
             let isGenuine = signatures.split(separator: " ").contains { signature in
                 guard signature.hasPrefix("v1,"), let code = Data(base64Encoded: String(signature.dropFirst(3))) else {
@@ -66,14 +66,14 @@ final class WebhookReceiver: Sendable {
                 return Array(code)
                     == SHA256.authenticationCode(of: Array("\(id).\(timestamp).".utf8) + body, key: key)
             }
-            guard isGenuine else { throw HarnessError("\(signatures) is no signature of \(id)") }
+            guard isGenuine else { throw HarnessError("\(signatures) is not a valid signature of \(id)") }
             return Delivery(id: id, message: try JSONDecoder().decode(Message.self, from: Data(body)))
         }
     }
 
     /// - Parameter secret: The signing secret, in the form `whsec_...`.
     init(port: UInt16, secret: String) async throws {
-        guard let key = Data(base64Encoded: String(secret.dropFirst(6))) else { throw HarnessError("no secret") }
+        guard let key = Data(base64Encoded: String(secret.dropFirst(6))) else { throw HarnessError("invalid secret") }
         let recorded = Recorder(key: Array(key))
         self.recorder = recorded
         loop = try EventLoop(name: "test-receiver")

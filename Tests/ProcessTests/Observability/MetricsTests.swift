@@ -117,7 +117,7 @@ extension ProcessTests {
             #expect(documented.sorted() == defined.sorted())
         }
 
-        @Test(.enabled(if: hasPromtool, "there is no promtool: scripts/setup --all-tests installs it"))
+        @Test(.enabled(if: hasPromtool, "requires promtool, which scripts/setup --all-tests installs"))
         func promtoolAcceptsMetricsConfigAndRules() async throws {
             try await LocalCluster.run(.init(nodes: 1)) { cluster in
                 let (code, output) = try await run(
@@ -151,7 +151,7 @@ extension ProcessTests {
             #expect(dashboard["__inputs"] == nil && dashboard["uid"] == "apus")
             guard case .array(let variables) = dashboard["templating"]?["list"],
                 case .array(let panels) = dashboard["panels"]
-            else { throw HarnessError("there are no variables, or no panels") }
+            else { throw HarnessError("the dashboard has no variables or no panels") }
             #expect(variables.contains { $0["type"] == "datasource" && $0["name"] == "datasource" })
             for panel in panels where panel["type"] != "row" {
                 #expect(panel["datasource"]?["uid"] == "${datasource}", "\(panel["title"] ?? .null)")

@@ -28,7 +28,7 @@ extension ProcessTests {
                     ids.append(try await submitFailingTask("no account \(number)", at: node))
                     if number < 4 { _ = try await submitFailingTask("refused by host-\(number).example.com", at: node) }
                 }
-                try await cluster.waitUntil("all have failed for good") {
+                try await cluster.waitUntil("all tasks have failed permanently") {
                     try await self.deadLetterGroups(at: cluster.nodes[0]).searched == 34
                 }
                 for node in cluster.nodes {
@@ -42,7 +42,7 @@ extension ProcessTests {
                     .post, "/api/dead-letters/purge", body: #"{"error": "refused by host-*.example.com"}"#
                 ).document(as: DeadLetterChangeDocument.self)
                 #expect((change.count, change.left) == (4, 0))
-                try await cluster.waitUntil("that group is gone, and no other") {
+                try await cluster.waitUntil("only that error group is gone") {
                     try await self.deadLetterGroups(at: cluster.nodes[2]).groups.map(\.count) == [30]
                 }
             }
@@ -52,7 +52,7 @@ extension ProcessTests {
         @Test func bulkChangeWithAgeSkipsTasksThatFailedLater() async throws {
             try await LocalCluster.run { cluster in
                 let seen = try await cluster.nodes[0].submit(200, "fail", #"{"message": "seen", "retryable": false}"#)
-                try await cluster.waitUntil("they have failed") {
+                try await cluster.waitUntil("the tasks have failed") {
                     try await self.deadLetterGroups(at: cluster.nodes[1]).searched == seen.count
                 }
                 let preview = ContinuousClock.now
@@ -61,7 +61,7 @@ extension ProcessTests {
                 let task =
                     #"{"task_type": "fail", "delay": 2, "payload": {"message": "later", "retryable": false}}"#
                 let later = try await cluster.nodes[2].submit(Array(repeating: task, count: 200))
-                try await cluster.waitUntil("others have failed") {
+                try await cluster.waitUntil("the other tasks have failed") {
                     try await self.deadLetterGroups(at: cluster.nodes[1]).searched == seen.count + later.count
                 }
                 for action in ["retry", "purge"] {
@@ -114,7 +114,7 @@ extension ProcessTests {
                     _ = try await node.submit(Array(repeating: task(8, waiting), count: 20))
                 }
                 let busy = try await cluster.nodes[0].submit(json: task(7, running)).id
-                try await cluster.waitUntil("it runs") { try await cluster.nodes[1].task(busy).status == "processing" }
+                try await cluster.waitUntil("the task is running") { try await cluster.nodes[1].task(busy).status == "processing" }
 
                 func cancel(_ query: String) async throws -> CancelledDocument {
                     let response = try await cluster.nodes[1].send(.delete, "/api/tasks?\(query)")
@@ -128,7 +128,7 @@ extension ProcessTests {
                 for id in [ids[0], ids[450], ids[899]] {
                     #expect(try await cluster.nodes[2].task(id).status == "cancelled")
                 }
-                try await cluster.waitUntil("what ran has stopped") {
+                try await cluster.waitUntil("the running task has stopped") {
                     try await cluster.nodes[2].task(busy).status == "cancelled"
                 }
                 let rest = try await cancel("all=true")

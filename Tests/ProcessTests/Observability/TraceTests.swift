@@ -31,7 +31,7 @@ extension ProcessTests {
                 let owner = cluster.nodes[0]
                 if !ownerDies {
                     _ = try await owner.submit("sleep", #"{"seconds": 20, "count_file": "other.txt"}"#)
-                    try await cluster.waitUntil("its slot is taken") { try !cluster.runs(in: "other.txt").isEmpty }
+                    try await cluster.waitUntil("the node's slot is occupied") { try !cluster.runs(in: "other.txt").isEmpty }
                 }
                 let id = try await owner.submit(
                     json: """
@@ -39,9 +39,9 @@ extension ProcessTests {
                          "metadata": {"traceparent": "00-\(Self.trace)-00f067aa0ba902b7-01"}}
                         """
                 ).id
-                try await cluster.waitUntil("it runs") { try !cluster.runs().isEmpty }
+                try await cluster.waitUntil("the task is running") { try !cluster.runs().isEmpty }
                 // An interruption is counted only if the owner knows that the attempt had started.
-                try await cluster.waitUntil("the owner knows of the start") {
+                try await cluster.waitUntil("the owner has recorded the start") {
                     try await owner.task(id).startedAt != nil
                 }
                 let first = try #require(try cluster.runs().first).node
@@ -52,7 +52,7 @@ extension ProcessTests {
                 let task = try #require(try await cluster.awaitOutcomes(of: [id], from: others).first)
                 #expect(task.status == "completed" && task.interruptions == 1)
 
-                try await cluster.waitUntil("its trace has come", within: .seconds(20)) {
+                try await cluster.waitUntil("the task's trace has arrived", within: .seconds(20)) {
                     receiver.spans(of: Self.trace).contains { $0.name == "process sleep" && !$0.hasFailed }
                 }
                 #expect(receiver.faults == [])

@@ -86,7 +86,7 @@ extension ProcessTests {
                     try await cluster.awaitHealthy(nodes)
 
                     try await reloadKeys([keys[0], keys[1]], to: nodes[0], in: cluster)
-                    try await cluster.waitUntil("it is told who lacks the new key") {
+                    try await cluster.waitUntil("the node reports which peers lack the new key") {
                         try await runKeyCommand(["status"], at: nodes[1]).output.contains(
                             "\(keys[1].id) is missing on node-2, node-3")
                     }
@@ -96,7 +96,7 @@ extension ProcessTests {
                     // Replace the key in one step, as an orchestrator would. The old key stays valid until all nodes
                     // have the new key.
                     try await reloadKeys([keys[2]], to: nodes[0], in: cluster)
-                    try await cluster.waitUntil("it is told who needs the old key") {
+                    try await cluster.waitUntil("the node reports which peers need the old key") {
                         try await nodes[1].cluster().warnings.contains {
                             $0.contains("still accepts the removed cluster key")
                         }
@@ -135,7 +135,7 @@ extension ProcessTests {
                 } catch {
                     // The node may close the link before it responds to the hello.
                 }
-                try await cluster.waitUntil("the link is told of") {
+                try await cluster.waitUntil("the link problem is reported") {
                     try log(of: first).contains("connected without a cluster key")
                 }
 
@@ -150,7 +150,7 @@ extension ProcessTests {
                 let wrong = try nodeWithKeys(last, other)
                 for (outsider, keyDescription) in [(lacking, "no cluster key"), (wrong, "cluster key \(other.id)")] {
                     try outsider.start()
-                    try await cluster.waitUntil("both sides say why") {
+                    try await cluster.waitUntil("both sides report the reason") {
                         guard let outsiderWarnings = try? await outsider.cluster().warnings.joined() else {
                             return false
                         }
@@ -179,7 +179,7 @@ extension ProcessTests {
                 ] {
                     try writeKeyFile(text, for: nodes[0])
                     try nodes[0].signal(SIGHUP)
-                    try await cluster.waitUntil("the file is told of") {
+                    try await cluster.waitUntil("the key file problem is reported") {
                         try await nodes[1].cluster().warnings.contains {
                             $0.hasPrefix("node-1") && $0.contains(problem)
                         }
@@ -187,7 +187,7 @@ extension ProcessTests {
                 }
                 #expect(try await cluster.awaitOutcomes(of: ids, from: nodes).allSatisfy { $0.status == "completed" })
                 try await reloadKeys([key], to: nodes[0], in: cluster)
-                try await cluster.waitUntil("it is over") { try await nodes[1].cluster().isHealthy }
+                try await cluster.waitUntil("the warning has cleared") { try await nodes[1].cluster().isHealthy }
             }
         }
 
@@ -218,12 +218,12 @@ extension ProcessTests {
             try await supervisor.tearDown()
         }
 
-        @Test(.enabled("network namespaces are permitted") { await NetworkNamespace.isAvailable })
+        @Test(.enabled("requires network namespaces") { await NetworkNamespace.isAvailable })
         func unauthenticatedNodeReportsNoticeAndStaysHealthy() async throws {
             try await LocalCluster.run(.init(nodes: 2, hasNetwork: true, firstNodeArguments: ["--open", "yes"])) {
                 cluster in
                 let (trusting, other) = (cluster.nodes[0], cluster.nodes[1])
-                try await cluster.waitUntil("nothing is wrong") { try await other.cluster().isHealthy }
+                try await cluster.waitUntil("there are no warnings") { try await other.cluster().isHealthy }
                 #expect(
                     try await other.cluster().notices?.first?.contains("is unauthenticated, so anyone who can reach it")
                         == true)

@@ -152,7 +152,7 @@ extension ProcessTests {
                 #expect(succeeded?.result?.text.contains(#""seen":"Bearer ***""#) == true)
                 #expect(rejected?.error?.message.hasSuffix(#"401: {"seen":"Bearer ***"}"#) == true)
                 #expect(program?.result?.text.filter { $0 != " " } == #"["***",20,"checkpoint***"]"#)
-                try await cluster.waitUntil("the stream has told of them") { streamContains("Bearer ***") }
+                try await cluster.waitUntil("the stream has reported the tasks") { streamContains("Bearer ***") }
                 try await expectNoSecret(in: cluster, of: ids)
             }
         }
@@ -162,10 +162,10 @@ extension ProcessTests {
             try await withCluster(nodes: 1) { cluster, url, requests in
                 let node = cluster.nodes[0]
                 let id = try await node.submit("http", httpPayload(url + "/hold")).id
-                try await cluster.waitUntil("the server is asked") { requests.count == 1 }
+                try await cluster.waitUntil("the server has received a request") { requests.count == 1 }
                 // The node may crash before it responds.
                 _ = try? await node.submit(json: #"{"task_type": "trap", "max_retries": 0}"#)
-                try await cluster.waitUntil("the node has ended") { !node.isAlive }
+                try await cluster.waitUntil("the node has exited") { !node.isAlive }
                 try node.start()
                 try await cluster.awaitHealthy()
                 let task = try await cluster.awaitOutcomes(of: [id]).first

@@ -78,7 +78,7 @@ extension ProcessTests {
                 let leasePoll = try CurlRequest(
                     second, "/api/leases", as: token, body: leaseBody + #", "max": 2, "holding": ["\#(lease)"]}"#)
                 let stream = try CurlRequest(third, "/api/events", as: token)
-                try await cluster.waitUntil("the stream has begun") { try stream.text.contains("event: sample") }
+                try await cluster.waitUntil("the stream has started") { try stream.text.contains("event: sample") }
 
                 try await runTokenCommand("revoke shop", at: first)
                 for node in cluster.nodes { #expect(try await status(node, "/health", as: token) == 401) }
@@ -110,7 +110,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled("network namespaces are permitted") { await NetworkNamespace.isAvailable })
+        @Test(.enabled("requires network namespaces") { await NetworkNamespace.isAvailable })
         func allNodesRequireTokensAndIsolatedNodeNeverAcceptsRevokedToken() async throws {
             var options = LocalCluster.Options()
             (options.hasNetwork, options.hasRedis) = (true, false)
@@ -124,7 +124,7 @@ extension ProcessTests {
                         "last hour from 127.0.0.1"))
                 try await runTokenCommand("require --yes", at: first, as: admin)
                 for node in cluster.nodes { #expect(try await status(node, "/api/tasks", as: nil) == 401) }
-                try await cluster.waitUntil("the token is taken") {
+                try await cluster.waitUntil("the token is accepted") {
                     try await status(third, "/api/tasks", as: token) == 200
                 }
 
@@ -136,15 +136,15 @@ extension ProcessTests {
                 // The restarted node reads from its disk that tokens are required, without contacting any peer.
                 try await third.kill()
                 try third.start()
-                try await cluster.waitUntil("it listens") { try await status(third, "/livez", as: nil) == 200 }
+                try await cluster.waitUntil("the node is listening") { try await status(third, "/livez", as: nil) == 200 }
                 #expect(try await status(third, "/health", as: nil) == 401)
                 #expect(try await status(third, "/api/tasks", as: token) == 503)
 
                 network.heal()
-                try await cluster.waitUntil("it has heard of the revocation") {
+                try await cluster.waitUntil("the node has learned of the revocation") {
                     try await status(third, "/api/tasks", as: token) == 401
                 }
-                try await cluster.waitUntil("it is ready") { try await status(third, "/readyz", as: nil) == 200 }
+                try await cluster.waitUntil("the node is ready") { try await status(third, "/readyz", as: nil) == 200 }
                 try await runTokenCommand("relax", at: first, as: admin)
                 try await cluster.awaitHealthy()
             }

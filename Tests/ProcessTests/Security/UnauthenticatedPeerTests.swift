@@ -27,7 +27,7 @@ extension ProcessTests {
                 let log = try String(decoding: Data(contentsOf: URL(filePath: node.log)), as: UTF8.self)
                 #expect(
                     log.components(separatedBy: "rejected a members-only message from an unknown node").count == 2,
-                    "once a minute")
+                    "logged at most once per minute")
                 try await cluster.awaitStatus(
                     at: node, containing: "node-1 rejected an administrative command from nobody",
                     "restrict its peer port (--peer)")

@@ -24,7 +24,7 @@ extension ProcessTests {
         /// Expects the node to exit with an error code, without crashing, and to print all `phrases`.
         private func expectStartupFailure(of node: TestNode, containing phrases: String...) async throws {
             let (code, output) = try await node.runUntilExit()
-            #expect(code != 0 && code < 128, "it is refused, and does not crash: \(code)\n\(output)")
+            #expect(code != 0 && code < 128, "the node rejects the directory without crashing: \(code)\n\(output)")
             for phrase in phrases { #expect(output.contains(phrase), "`\(phrase)` is missing:\n\(output)") }
         }
 
@@ -138,7 +138,7 @@ extension ProcessTests {
                 let log = try contents(node.log).dropFirst(before)
                 let text = String(decoding: log, as: UTF8.self)
                 let isLogged = text.contains(URL(filePath: segment).lastPathComponent)
-                #expect(isLogged == (tail != .zeros), "it says what was cut, but for padding:\n\(text)")
+                #expect(isLogged == (tail != .zeros), "the output reports the truncated bytes, excluding padding:\n\(text)")
                 let tasks = try await cluster.awaitOutcomes(of: ids)
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.result?.text == #""kept""# })
             }

@@ -29,7 +29,7 @@ extension ProcessTests {
                 let task = try await node.get("/api/tasks/\(id)?wait=30", as: TaskDocument.self)
                 #expect(task.status == "completed", "\(task.error.map { "\($0)" } ?? "")")
                 let bytes = task.result?.bytes.count ?? 0
-                #expect(bytes > Self.partCount * Self.partBytes, "\(node.name) tells \(bytes) bytes")
+                #expect(bytes > Self.partCount * Self.partBytes, "\(node.name) reports \(bytes) bytes")
                 #expect(task.resultBytes.map(Int.init) == bytes)
                 last = task
             }
@@ -63,7 +63,7 @@ extension ProcessTests {
                     let others = cluster.nodes.filter { $0.name != name }
                     try await victim.kill()
                     let startTime = ContinuousClock.now
-                    try await cluster.waitUntil("the two that are left keep it") {
+                    try await cluster.waitUntil("the two remaining nodes store the result") {
                         // The task may be briefly unavailable during the failover.
                         (try? await hasTwoReplicas(among: others, of: id)) ?? false
                     }
@@ -78,7 +78,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled("thorough tests are asked for") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
         func leavingNodeHandsOverLargeResult() async throws {
             try await LocalCluster.run(.init(hasRedis: false)) { cluster in
                 let id = try await submitTaskWithLargeResult(to: cluster)
@@ -92,7 +92,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled("thorough tests are asked for") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
         func damagedReplicaIsReplaced() async throws {
             try await LocalCluster.run(.init(hasRedis: false)) { cluster in
                 let id = try await submitTaskWithLargeResult(to: cluster)
@@ -115,7 +115,7 @@ extension ProcessTests {
                 // The node reads its own damaged replica first, but must still return the correct result.
                 let startTime = ContinuousClock.now
                 _ = try await expectCompleteResult(id, from: [victim])
-                try await cluster.waitUntil("two nodes keep it, and none of them a damaged one") {
+                try await cluster.waitUntil("two nodes store an intact replica of the result") {
                     let currentHolders = try await cluster.nodes[0].task(id).resultHolders ?? []
                     let copies = cluster.nodes.filter { currentHolders.contains($0.name) }
                         .map { FileManager.default.contents(atPath: $0.dataDirectory + "/" + name) }

@@ -66,7 +66,7 @@ extension ProcessTests {
                 for _ in 1...2 { try await Self.append(Self.record, to: node.dataDirectory) }
 
                 try node.start()
-                try await cluster.waitUntil("the node says what is wrong") {
+                try await cluster.waitUntil("the node reports the problem") {
                     guard let status = try? await node.cluster() else { return false }
                     return status.warnings.contains {
                         $0.contains("its replica of some tasks (ledger L1) offline")

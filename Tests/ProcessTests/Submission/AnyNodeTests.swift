@@ -32,7 +32,7 @@ extension ProcessTests {
                 for id in ids.prefix(20) {
                     var seen: Set<TaskDocument> = []
                     for node in cluster.nodes { seen.insert(try await node.task(id)) }
-                    #expect(seen.count == 1, "every node tells the same of \(id)")
+                    #expect(seen.count == 1, "every node reports the same state for \(id)")
                 }
                 let names = ids.map(\.description)
                 try await cluster.waitUntil("all results are in Redis") {
@@ -40,7 +40,7 @@ extension ProcessTests {
                 }
                 guard case .text(let document) = try cluster.redis.execute("GET", "apus:test:result:\(names[7])"),
                     case .text(let seconds) = try cluster.redis.execute("TTL", "apus:test:result:\(names[7])")
-                else { throw HarnessError("the result of \(names[7]) is no text with a time to live") }
+                else { throw HarnessError("the result of \(names[7]) is not a string with a TTL") }
                 #expect(document.contains(names[7]))
                 #expect(Int(seconds).map { (1...86_400).contains($0) } == true)
             }

@@ -32,7 +32,7 @@ extension ProcessTests {
             try await LocalCluster.run { cluster in
                 let draining = cluster.nodes[1]
                 _ = try await draining.send(.post, "/api/cluster/drain")
-                try await cluster.waitUntil("it drains") { await !ClusterClient.isReady(draining.url) }
+                try await cluster.waitUntil("the node is draining") { await !ClusterClient.isReady(draining.url) }
                 let accepted = try await draining.submit("echo", "1")
                 #expect(accepted.node != draining.name)
                 #expect(try await cluster.awaitOutcomes(of: [accepted.id]).first?.status == "completed")
@@ -74,9 +74,9 @@ extension ProcessTests {
                     }
                     let finished = try await cluster.awaitOutcomes(of: ids)
                     #expect(finished.allSatisfy { $0.status == "completed" })
-                    #expect(Set(finished.map(\.node)).count == 3, "every node took its share")
+                    #expect(Set(finished.map(\.node)).count == 3, "every node accepted its share")
                     // Finished tasks free their capacity once their outcomes are in Redis.
-                    try await cluster.waitUntil("there is room again") {
+                    try await cluster.waitUntil("there is capacity again") {
                         try await cluster.nodes[2].cluster().members.allSatisfy {
                             $0.load.open == 0 && $0.registry.unwrittenResults == 0
                         }

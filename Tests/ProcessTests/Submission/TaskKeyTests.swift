@@ -68,7 +68,7 @@ extension ProcessTests {
 
                 try a.start()
                 try await cluster.awaitHealthy()
-                try await cluster.waitUntil("the one that came back is the home of some keys") {
+                try await cluster.waitUntil("the restarted node is the home of some keys") {
                     let document = try await b.cluster()
                     return document.members.count == 3
                 }
@@ -98,7 +98,7 @@ extension ProcessTests {
                     let task = try await cluster.nodes[1].get("/api/tasks/\(id)?wait=30", as: TaskDocument.self)
                     #expect(task.status == "completed")
                     let started = try #require(task.startedAt)
-                    if let last { #expect(started >= last, "\(id) started before the one before it ended") }
+                    if let last { #expect(started >= last, "\(id) started before its predecessor finished") }
                     last = task.finishedAt
                 }
             }

@@ -32,7 +32,7 @@ extension ProcessTests {
             let running = Task { try await worker.run() }
             defer { running.cancel() }
             let client = Client(cluster.nodes[1].url)
-            try await cluster.waitUntil("the worker is known") {
+            try await cluster.waitUntil("the worker is registered") {
                 let types = String(decoding: try await client.call("GET", "/api/task-types"), as: UTF8.self)
                 return handlers.taskTypes.allSatisfy { types.contains("\"\($0)\"") }
             }
@@ -90,7 +90,7 @@ extension ProcessTests {
                 var task: TaskHandle<Row>?
                 try await withWorker(cluster, handlers) { client in
                     task = try await client.submit(Row(number: 40), options: TaskOptions(delay: 0))
-                    try await cluster.waitUntil("it runs") { hasStarted.withLock { $0 } }
+                    try await cluster.waitUntil("the task is running") { hasStarted.withLock { $0 } }
                 }
                 try await withWorker(cluster, handlers) { _ in
                     let result = try await task?.result()
@@ -121,7 +121,7 @@ extension ProcessTests {
                         catchUp: .all)
                     #expect(every.times == .every(.seconds(1.5)))
                     #expect(try await client.schedules().map(\.name) == ["nightly", "tick"])
-                    try await cluster.waitUntil("it fires") {
+                    try await cluster.waitUntil("the schedule fires") {
                         let tasks = try await client.call("GET", "/api/tasks?schedule=tick&status=completed")
                         return String(decoding: tasks, as: UTF8.self).contains("\"priority\":9")
                     }
@@ -209,7 +209,7 @@ extension ProcessTests {
                         #expect(try await task.result() == index)
                     }
                     #expect(try await client.submit(Photo(takenAt: .distantPast)).result().seenAt == .distantPast)
-                    try await cluster.waitUntil("all are done") { calls.withLock { $0.reduce(0, +) } >= rows.count }
+                    try await cluster.waitUntil("all tasks have finished") { calls.withLock { $0.reduce(0, +) } >= rows.count }
                     reportMeasurement("\(rows.count) tasks in \(calls.withLock { $0 })")
                     #expect(calls.withLock { $0.count } < rows.count / 5)
                     // This exceeds the limit of tasks per request.

@@ -91,11 +91,11 @@ extension ProcessTests {
                 worker.stopTime = .milliseconds(500)
                 let running = Task { [worker] in try await worker.run() }
                 let client = Client(cluster.nodes[1].url)
-                try await cluster.waitUntil("it runs") {
+                try await cluster.waitUntil("the task is running") {
                     do { try await client.submit(LongRunning()) } catch is Refused { return false }
                     return true
                 }
-                try await cluster.waitUntil("it runs") { hasStarted.withLock { $0 } }
+                try await cluster.waitUntil("the task is running") { hasStarted.withLock { $0 } }
                 try cluster.nodes[0].signal(SIGSTOP)
                 let startTime = ContinuousClock.now
                 running.cancel()
@@ -147,7 +147,7 @@ extension ProcessTests {
                     }
                     let id = try #require(handle).id
                     var state: State?
-                    try await cluster.waitUntil("\(kind) is told") {
+                    try await cluster.waitUntil("\(kind) is reported") {
                         let response = try await client.call("GET", "/api/tasks/\(id)")
                         state = try JSONDecoder().decode(State.self, from: response)
                         return state?.status == expectedStatus && state?.error != nil

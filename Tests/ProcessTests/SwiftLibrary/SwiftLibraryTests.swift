@@ -101,7 +101,7 @@ extension ProcessTests {
                 #expect(again?.failure?.message == "attempt 2")
 
                 let lingering = try await client.submit(Linger())
-                try await cluster.waitUntil("it runs") { hasStarted.withLock { $0 } }
+                try await cluster.waitUntil("the task is running") { hasStarted.withLock { $0 } }
                 let open = await #expect(throws: StillOpen.self) { try await lingering.result(timeout: .zero) }
                 #expect(open?.id == lingering.id)
                 try await lingering.cancel()

@@ -20,7 +20,7 @@ extension ProcessTests {
             try result.get()
         }
 
-        @Test(.enabled(if: trustedNodeURL != nil, "`clientTrustsSystemCertificateAuthority` runs it"))
+        @Test(.enabled(if: trustedNodeURL != nil, "run by `clientTrustsSystemCertificateAuthority`"))
         func aCallArrives() async throws {
             let response = try await Client(try #require(Self.trustedNodeURL)).call("GET", "/api/cluster")
             #expect(String(decoding: response, as: UTF8.self).contains("secure-1"))

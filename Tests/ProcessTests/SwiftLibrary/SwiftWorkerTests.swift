@@ -173,7 +173,7 @@ extension ProcessTests {
         }
 
         /// Builds the manual's examples in a separate package that depends on Apus by URL.
-        @Test(.enabled(if: isThorough, "it compiles for a minute"))
+        @Test(.enabled(if: isThorough, "compiling takes about a minute"))
         func manualExampleBuildsAndRunsAsPackage() async throws {
             let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Swift.md")
             let blocks = page.matches(of: /```swift\n([^`]+)```/).map { String($0.output.1) }
@@ -223,8 +223,8 @@ extension ProcessTests {
                 let client = Client(cluster.nodes[1].url)
                 var resized: TaskHandle<Resize>?
                 do {
-                    try await cluster.waitUntil("the user's worker has asked", within: .seconds(280)) {
-                        guard process.isAlive else { throw HarnessError("it has ended") }
+                    try await cluster.waitUntil("the user's worker has polled", within: .seconds(280)) {
+                        guard process.isAlive else { throw HarnessError("the process has exited") }
                         do { resized = try await client.submit(Resize(width: 640)) } catch is Refused { return false }
                         return true
                     }

@@ -35,7 +35,7 @@ extension ProcessTests {
                 // Durations are staggered so that some tasks are about to finish whenever the owner is killed.
                 let tasks = (0..<200).map { taskJSON("sleep", "{\"milliseconds\": \($0 % 20)}", port) }
                 let ids = try await owner.submit(tasks)
-                try await cluster.waitUntil("some have ended") {
+                try await cluster.waitUntil("some tasks have finished") {
                     try await others[0].send(.get, "/api/tasks?status=completed&task_type=sleep&limit=100").body.count
                         > 5000
                 }
@@ -45,7 +45,7 @@ extension ProcessTests {
                 #expect(finished.count == ids.count && finished.allSatisfy { $0.status == "completed" })
                 let receiver = try await WebhookReceiver(port: port, secret: Self.secret)
                 let startTime = ContinuousClock.now
-                try await cluster.waitUntil("all are told", within: .seconds(60)) {
+                try await cluster.waitUntil("all callbacks are delivered", within: .seconds(60)) {
                     Set(receiver.deliveries.map(\.message.data.id)) == Set(ids)
                 }
                 reportMeasurement("200 callbacks told \(ContinuousClock.now - startTime) after their receiver had come")
@@ -55,7 +55,7 @@ extension ProcessTests {
                     deliveries.allSatisfy {
                         $0.message.type == "task.completed" && $0.message.data.status == "completed"
                     })
-                #expect(Set(deliveries.map(\.id)).count == ids.count, "each end has one message, whoever has told it")
+                #expect(Set(deliveries.map(\.id)).count == ids.count, "each outcome has one message, whichever node sent it")
                 // On every node, the task document contains the ID of the webhook message.
                 for (position, id) in ids.enumerated() where position % 20 == 0 {
                     let callback = try #require(try await others[position % 2].task(id).callback)
@@ -85,23 +85,23 @@ extension ProcessTests {
                         "\($0.message.type) \($0.message.data.run)"
                     }
                 }
-                try await cluster.waitUntil("failed and cancelled are told") {
+                try await cluster.waitUntil("the callbacks of the failed and cancelled tasks are delivered") {
                     !deliveredEvents(for: failed).isEmpty && !deliveredEvents(for: cancelled).isEmpty
                 }
                 #expect(
                     deliveredEvents(for: failed) == ["task.failed 1"]
                         && deliveredEvents(for: cancelled) == ["task.cancelled 1"])
                 let finalStatus = try await second.get("/api/tasks/\(expired)?wait=20", as: TaskDocument.self).status
-                try await cluster.waitUntil("the third is told") {
+                try await cluster.waitUntil("the third callback is delivered") {
                     deliveredEvents(for: expired) == ["task.\(finalStatus) 1"]
                 }
                 #expect(try await second.send(.post, "/api/tasks/\(failed)/retry").status == 200)
-                try await cluster.waitUntil("the new run is told") {
+                try await cluster.waitUntil("the callback of the new run is delivered") {
                     deliveredEvents(for: failed) == ["task.failed 1", "task.failed 2"]
                 }
                 let ids = receiver.deliveries.filter { $0.message.data.id == failed }.map(\.id)
                 #expect(Set(ids).count == 2)
-                try await cluster.waitUntil("the delivery is seen to have completed") {
+                try await cluster.waitUntil("the delivery is reported as completed") {
                     try await second.task(failed).callback?.status == "completed"
                 }
                 #expect(receiver.violations == [])

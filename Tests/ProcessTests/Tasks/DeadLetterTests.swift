@@ -26,7 +26,7 @@ extension ProcessTests {
                         "{\"task_type\": \"fail\", \"queue\": \"slow\", \"max_retries\": 1, "
                             + "\"payload\": {\"message\": \"try again\", \"retry_after\": 0.2}}"
                     ])
-                try await cluster.waitUntil("all have failed for good") {
+                try await cluster.waitUntil("all tasks have failed permanently") {
                     try await self.deadLetterIDs(at: other) == Set(mails + flaky)
                 }
                 #expect(try await deadLetterIDs(at: third, "&queue=slow") == Set(flaky))
@@ -34,7 +34,7 @@ extension ProcessTests {
 
                 try await owner.kill()
                 try await cluster.awaitHealthy([other, third], within: .seconds(10))
-                #expect(try await deadLetterIDs(at: other) == Set(mails + flaky), "taken over with the rest")
+                #expect(try await deadLetterIDs(at: other) == Set(mails + flaky), "dead letters survive the failover")
                 let deadLetter = try await third.get("/api/dead-letters/\(mails[0])", as: TaskDocument.self)
                 #expect(deadLetter.error?.message == "asked to")
 
@@ -50,7 +50,7 @@ extension ProcessTests {
                 ).document(as: DeadLetterChangeDocument.self)
                 #expect(purge.count == 20)
                 #expect(purge.left == 0)
-                try await cluster.waitUntil("the purged ones are gone") {
+                try await cluster.waitUntil("the purged tasks are gone") {
                     try await self.deadLetterIDs(at: third).isDisjoint(with: mails)
                 }
                 let gone = try await third.send(.post, "/api/dead-letters/\(mails[0])/retry")
@@ -75,7 +75,7 @@ extension ProcessTests {
 
                 try await owner.kill()
                 try await cluster.awaitHealthy([other, third], within: .seconds(10))
-                #expect(try await third.task(id).priority == 9, "what was changed is taken over")
+                #expect(try await third.task(id).priority == 9, "changes survive the failover")
                 _ = try await third.send(.patch, "/api/tasks/\(id)", body: #"{"run_at": null}"#)
                 let done = try await other.get("/api/tasks/\(id)?wait=20", as: TaskDocument.self)
                 #expect(done.status == "completed")

@@ -54,7 +54,7 @@ extension ProcessTests {
             try await LocalCluster.run { cluster in
                 let (first, second, third) = (cluster.nodes[0], cluster.nodes[1], cluster.nodes[2])
                 #expect(try await updateSettings(first, "mail", #"{"paused": true, "timeout": 7}"#).isPaused)
-                try await cluster.waitUntil("the others know") {
+                try await cluster.waitUntil("the other nodes have the setting") {
                     let settings = try await third.get("/api/queues/mail", as: QueueDocument.self).settings
                     return settings.isPaused && settings.timeout == 7
                 }
@@ -71,7 +71,7 @@ extension ProcessTests {
                 try await cluster.awaitHealthy([second, third], within: .seconds(10))
                 #expect(try await depth(second, "mail")["pending"] == 20)
                 #expect(try await updateSettings(third, "mail", #"{"paused": false}"#).isPaused == false)
-                try await cluster.waitUntil("all have run") {
+                try await cluster.waitUntil("all tasks have run") {
                     try await self.depth(second, "mail")["completed"] == 20
                 }
             }
@@ -85,10 +85,10 @@ extension ProcessTests {
                     _ = try await node.submit((0..<200).map { _ in taskJSON("mail") })
                 }
                 func completed() async throws -> Int { try await depth(third, "mail")["completed"] ?? 0 }
-                try await cluster.waitUntil("it has begun") { try await completed() > 10 }
+                try await cluster.waitUntil("tasks are completing") { try await completed() > 10 }
                 let clock = ContinuousClock()
                 let (startTime, before) = (clock.now, try await completed())
-                try await cluster.waitUntil("a part of it is done") { try await completed() >= before + 200 }
+                try await cluster.waitUntil("some of the tasks have finished") { try await completed() >= before + 200 }
                 let seconds = Double((clock.now - startTime).milliseconds) / 1000
                 let rate = Double(try await completed() - before) / seconds
                 reportMeasurement("rate limit 50 a second on three nodes: \(rate) a second over \(seconds) s")
@@ -139,7 +139,7 @@ extension ProcessTests {
                 let (first, second) = (cluster.nodes[0], cluster.nodes[1])
                 _ = try await updateSettings(first, "mail", #"{"paused": true, "max_length": 7}"#)
                 _ = try await second.submit((0..<7).map { _ in taskJSON("mail") })
-                try await cluster.waitUntil("it is full") {
+                try await cluster.waitUntil("the queue is full") {
                     let response = try await second.send(.post, "/api/tasks", body: self.taskJSON("mail"))
                     return response.status == 503
                 }

@@ -42,7 +42,7 @@ extension ProcessTests {
                 let created = try await cluster.nodes[0].send(.put, "/api/schedules/tick", body: body)
                 #expect(created.status == 201)
                 #expect(try await cluster.nodes[0].send(.put, "/api/schedules/tick", body: body).status == 200)
-                try await cluster.waitUntil("it fires") {
+                try await cluster.waitUntil("the schedule fires") {
                     try await self.fetchSchedule(cluster.nodes[1], "tick").recent.count >= 3
                 }
 
@@ -52,7 +52,7 @@ extension ProcessTests {
                 let killedAt = now
                 try await victim.kill()
                 try await cluster.awaitHealthy(others, within: .seconds(10))
-                try await cluster.waitUntil("it fires at its next home") {
+                try await cluster.waitUntil("the schedule fires at its next home") {
                     let schedule = try await self.fetchSchedule(others[1], "tick")
                     return schedule.home != home
                         && schedule.recent.contains { $0.time.milliseconds / 1000 > killedAt + 3 }
@@ -60,10 +60,10 @@ extension ProcessTests {
                 #expect(try await others[0].send(.delete, "/api/schedules/tick").status == 204)
                 let deletedAt = now
                 #expect(try await others[0].send(.delete, "/api/schedules/tick").status == 404)
-                try await cluster.waitUntil("the other one knows that it is gone") {
+                try await cluster.waitUntil("the other node knows that the schedule is deleted") {
                     try await others[1].send(.get, "/api/schedules/tick").status == 404
                 }
-                try await cluster.waitUntil("some seconds more, and every task has ended") {
+                try await cluster.waitUntil("the schedule has fired a few more times and every task has finished") {
                     guard self.now > deletedAt + 3 else { return false }
                     return try await self.scheduledTasks(others[0], "tick").allSatisfy { $0.status == "completed" }
                 }
@@ -71,7 +71,7 @@ extension ProcessTests {
                 let times = found.map(scheduledSecond)
                 let first = try #require(times.first)
                 let last = try #require(times.last)
-                #expect(times == Array(first...last), "each second once")
+                #expect(times == Array(first...last), "one firing per second")
                 #expect(last <= deletedAt && last > killedAt + 3)
                 #expect(found.allSatisfy { $0.priority == 7 && $0.orderingKey == nil && $0.idempotencyKey == nil })
                 #expect(try await scheduledTasks(others[1], "tick").map(\.id) == found.map(\.id))
@@ -89,7 +89,7 @@ extension ProcessTests {
                     #"{"interval": 1, "overlap": "\#(overlap)", "paused": \#(paused), "task": {"task_type": "sleep", "payload": {"milliseconds": 2500}}}"#
                 }
                 for overlap in ["skip", "replace", "queue"] { _ = try await putSchedule(first, overlap, body(overlap)) }
-                try await cluster.waitUntil("each has fired some times") {
+                try await cluster.waitUntil("each schedule has fired several times") {
                     for overlap in ["skip", "replace", "queue"] {
                         guard try await self.fetchSchedule(second, overlap).recent.count >= 7 else { return false }
                     }
@@ -114,7 +114,7 @@ extension ProcessTests {
                 for id in try await scheduledTasks(first, "queue").filter({ $0.status == "blocked" }).map(\.id) {
                     _ = try await second.send(.delete, "/api/tasks/\(id)")
                 }
-                try await cluster.waitUntil("all have ended") {
+                try await cluster.waitUntil("all tasks have finished") {
                     for overlap in ["skip", "replace", "queue"] {
                         let open = try await self.scheduledTasks(second, overlap).contains { $0.finishedAt == nil }
                         if open { return false }
@@ -123,7 +123,7 @@ extension ProcessTests {
                 }
                 for (overlap, count) in zip(["skip", "replace", "queue"], counts) {
                     let tasks = try await scheduledTasks(second, overlap)
-                    #expect(tasks.count == count, "nothing of \(overlap) fires during the pause")
+                    #expect(tasks.count == count, "\(overlap) does not fire while paused")
                     let ran = tasks.filter { $0.startedAt != nil }.sorted {
                         ($0.startedAt?.milliseconds ?? 0) < ($1.startedAt?.milliseconds ?? 0)
                     }
@@ -144,12 +144,12 @@ extension ProcessTests {
                     let body = #"{"interval": 1, "overlap": "queue", "task": {"task_type": "noop"}}"#
                     _ = try await putSchedule(cluster.nodes[number % 3], "s\(number)", body)
                 }
-                try await cluster.waitUntil("each has fired ten times") {
+                try await cluster.waitUntil("each schedule has fired ten times") {
                     let all = try await cluster.nodes[0].get("/api/schedules", as: SchedulesDocument.self).schedules
                     return all.count == count && all.allSatisfy { $0.recent.count == 10 }
                 }
                 let all = try await cluster.nodes[1].get("/api/schedules", as: SchedulesDocument.self).schedules
-                #expect(Set(all.compactMap(\.home)).count > 1, "they have several homes")
+                #expect(Set(all.compactMap(\.home)).count > 1, "the schedules have several homes")
                 var delays: [Int64] = []
                 for schedule in all {
                     let firings = schedule.recent.reversed()

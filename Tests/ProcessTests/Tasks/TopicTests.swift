@@ -34,7 +34,7 @@ extension ProcessTests {
                 try await subscribe("billing", to: "orders.*.paid", at: a)
                 try await subscribe("audit", to: "#", at: b)
                 try await subscribe("stock", to: "stock.#", at: c)
-                try await cluster.waitUntil("all know of all") {
+                try await cluster.waitUntil("all nodes know all subscriptions") {
                     for node in [a, b, c] {
                         let all = try await node.get("/api/subscriptions", as: SubscriptionsDocument.self)
                         guard all.subscriptions.map(\.name) == ["audit", "billing", "stock"] else { return false }

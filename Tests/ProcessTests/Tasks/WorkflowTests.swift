@@ -15,7 +15,7 @@ extension ProcessTests {
         private func awaitFinishedWorkflow(_ id: TaskID, at node: TestNode, _ cluster: LocalCluster) async throws
             -> WorkflowDocument
         {
-            try await cluster.waitUntil("the workflow has ended") {
+            try await cluster.waitUntil("the workflow has finished") {
                 let response = try await node.send(.get, "/api/workflows/\(id)")
                 guard response.status == 200 else { return false }
                 return try response.document(as: WorkflowDocument.self).finishedAt != nil
@@ -64,7 +64,7 @@ extension ProcessTests {
                                 + #"{"ref":"d","task_type":"fail","max_retries":0,\#(undo)}]}"#, at: victim
                         ).id)
                 }
-                try await cluster.waitUntil("a step runs") {
+                try await cluster.waitUntil("a step is running") {
                     try await cluster.nodes[1].get("/api/workflows/\(ids[0])", as: WorkflowDocument.self)
                         .progress.completed >= 2
                 }
@@ -128,7 +128,7 @@ extension ProcessTests {
                             == ["list", "split", "split-0", "split-1", "split-2", "split-then"])
                     let last = try #require(workflow.tasks.first { $0.ref == "split-then" }?.id)
                     let gathered = try await cluster.nodes[2].task(last)
-                    #expect(gathered.priority == 9, "as the task that has added it")
+                    #expect(gathered.priority == 9, "the same as for the task that added the step")
                     let text = gathered.result?.text ?? ""
                     #expect(["10", "20", "30"].allSatisfy { text.contains("\"result\":\($0)") }, "\(text)")
                 }

@@ -101,7 +101,7 @@ extension ProcessTests {
                         ["-c", "cd \"$0\" && exec python3 -c \"$1\"", supervisor.directory, Self.application],
                         environment: Binary.environment, log: supervisor.directory + "/application.log")
                     try supervisor.adopt(application)
-                    try await cluster.waitUntil("the application listens") {
+                    try await cluster.waitUntil("the application is listening") {
                         (try? String(contentsOfFile: supervisor.directory + "/port", encoding: .utf8))?.hasSuffix("\n")
                             == true
                     }
@@ -138,7 +138,7 @@ extension ProcessTests {
 
                 // With status 202, the application reports the outcome later.
                 let later = try await cluster.nodes[0].submit(json: taskJSON(202)).id
-                try await cluster.waitUntil("the application has it") {
+                try await cluster.waitUntil("the application has received the task") {
                     try loggedRequests(supervisor).contains { $0.payload.status == 202 }
                 }
                 let lease = try #require(try loggedRequests(supervisor).first { $0.payload.status == 202 })
@@ -161,7 +161,7 @@ extension ProcessTests {
                 let count = 3200
                 // Retries are needed because the application rejects some of the many simultaneous connections.
                 _ = try await cluster.nodes[0].submit((0..<count).map { _ in taskJSON(202, retries: 50) })
-                try await cluster.waitUntil("the application has them all", within: .seconds(120)) {
+                try await cluster.waitUntil("the application has received all tasks", within: .seconds(120)) {
                     try loggedRequests(supervisor).count { $0.payload.status == 202 } == count
                 }
                 let last = try await cluster.nodes[2].submit(json: taskJSON(200)).id
@@ -181,7 +181,7 @@ extension ProcessTests {
                     Array(repeating: taskJSON(503), count: 5) + [taskJSON(200), taskJSON(200)])
                 var wasOpen = false
                 var wasShown = false
-                try await cluster.waitUntil("all have ended") {
+                try await cluster.waitUntil("all tasks have finished") {
                     let why = try await node.send(.get, "/api/tasks/\(ids[6])/why")
                     wasOpen = wasOpen || String(decoding: why.body, as: UTF8.self).contains(#""reason":"breaker_open""#)
                     let queues = try await cluster.nodes[1].send(.get, "/api/queues")

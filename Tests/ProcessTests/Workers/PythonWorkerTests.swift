@@ -76,7 +76,7 @@ extension ProcessTests {
 
             /// Waits until the cluster accepts the workers' task type, which happens after their first lease request.
             func awaitWorkers() async throws {
-                try await cluster.waitUntil("a worker has asked") {
+                try await cluster.waitUntil("a worker has polled") {
                     let response = try await cluster.nodes[0].send(.post, "/api/tasks", body: Self.taskJSON(0))
                     return response.status == 202
                 }
@@ -112,7 +112,7 @@ extension ProcessTests {
                 try await fixture.awaitWorkers()
                 let nodes = fixture.cluster.nodes
                 let ids = try await nodes[1].submit(Array(repeating: WorkerFixture.taskJSON(0.3), count: 120))
-                try await fixture.cluster.waitUntil("both are at work") {
+                try await fixture.cluster.waitUntil("both workers are running tasks") {
                     let events = try fixture.events
                     // A worker's tasks finish at about the same time, so kill it only after it has started new tasks.
                     return Set(events.map(\.process)).count == 2 && events.count { $0.process == first.pid } > 12
@@ -147,7 +147,7 @@ extension ProcessTests {
         }
 
         /// Installs the library as users do: from a wheel, into a new virtual environment.
-        @Test(.enabled(if: Conformance.python != nil, "scripts/test installs what wheels are built with"))
+        @Test(.enabled(if: Conformance.python != nil, "requires the wheel build tools, which scripts/test installs"))
         func workerRunsFromInstalledWheelAlone() async throws {
             let python = try #require(Conformance.python)
             try await withWorkers { fixture in
@@ -221,7 +221,7 @@ extension ProcessTests {
                 _ = try fixture.startWorker()
                 try await fixture.awaitWorkers()
                 let id = try await fixture.cluster.nodes[2].submit(json: WorkerFixture.taskJSON(60)).id
-                try await fixture.cluster.waitUntil("it runs") {
+                try await fixture.cluster.waitUntil("the task is running") {
                     try fixture.events.contains { $0.task == id.description }
                 }
                 let cancelTime = ContinuousClock.now
@@ -242,7 +242,7 @@ extension ProcessTests {
                 let rows = 300
                 let nodes = fixture.cluster.nodes
                 let id = try await nodes[1].submit(json: #"{"task_type": "rows", "payload": \#(rows)}"#).id
-                try await fixture.cluster.waitUntil("it says how far it is") {
+                try await fixture.cluster.waitUntil("the task reports progress") {
                     let task = try await nodes[2].task(id)
                     return task.progress.map { $0.fraction > 0 && $0.note?.hasPrefix("row ") == true } ?? false
                 }
@@ -263,7 +263,7 @@ extension ProcessTests {
                 try await fixture.awaitWorkers()
                 let ids = try await fixture.cluster.nodes[0].submit(
                     Array(repeating: WorkerFixture.taskJSON(0.5), count: 12))
-                try await fixture.cluster.waitUntil("it is at work") { try fixture.events.count { !$0.isEnd } > 3 }
+                try await fixture.cluster.waitUntil("the worker is running a task") { try fixture.events.count { !$0.isEnd } > 3 }
                 worker.signal(SIGTERM)
                 #expect(try await exitCode(of: worker, within: .seconds(20)) == 0)
                 let events = try fixture.events

@@ -46,7 +46,7 @@ extension ProcessTests {
                 #"Apus-Worker: host="web-3", pid=77, slots=8, stuck=2, app="shop 41", library="python 1.2""#
             let currentWorker = try launchPollingWorker(nodes[0], "web-3-7f3a", ["-H", workerHeader], supervisor)
             _ = try launchPollingWorker(nodes[1], "old", [], supervisor)
-            try await cluster.waitUntil("all nodes list both") {
+            try await cluster.waitUntil("all nodes list both workers") {
                 for node in nodes where try await workers(node).map(\.name) != ["old", "web-3-7f3a"] { return false }
                 return true
             }
@@ -60,7 +60,7 @@ extension ProcessTests {
 
             currentWorker.signal(SIGKILL)
             let killTime = ContinuousClock.now
-            try await cluster.waitUntil("it is silent") {
+            try await cluster.waitUntil("the worker is listed as silent") {
                 try await workers(nodes[2]).first { $0.name == "web-3-7f3a" }?.state == "silent"
             }
             reportMeasurement(
@@ -69,7 +69,7 @@ extension ProcessTests {
 
             // The surviving worker leases a task, and other nodes report that task as running on the worker.
             let task = try await nodes[2].submit("resize", "1")
-            try await cluster.waitUntil("it is at work") {
+            try await cluster.waitUntil("the worker is running a task") {
                 try await workers(nodes[0]).first { $0.name == "old" }?.running.map(\.taskID) == [task.id]
             }
         }
