@@ -67,7 +67,7 @@ import Testing
         }
         #expect(count == 950)
         let year = DueFirings(everySecond, after: Self.timestamp(0), at: Self.timestamp(366 * 86_400), catchUp: .one)
-        #expect(year.times.first == Self.timestamp(366 * 86_400 - 61), "the last that is late")
+        #expect(year.times.first == Self.timestamp(366 * 86_400 - 61), "the latest missed time fires")
         #expect(year.times.count == 62)
     }
 

@@ -186,7 +186,7 @@ import Testing
             late += Self.decideAll(&table, at: Self.timestamp(Int64(time)))
         }
         #expect(late.first == "s1@30" && late.suffix(2) == ["s1@3610", "s1@3620"])
-        #expect(late.count + early.count == 360, "each time once")
+        #expect(late.count + early.count == 360, "each time fires once")
     }
 
     @Test func onlyRecentFiringsAreReported() {
