@@ -65,7 +65,7 @@ import Testing
         #expect(send(outsider, member) + send(outsider, member) == [.ignored, .ignored])
         for second in 1...2 {
             guard case .mismatch(let mismatch, let notice?) = send(outsider, member, at: second)[0] else {
-                Issue.record("no notice")
+                Issue.record("expected a notice")
                 return
             }
             #expect(mismatch.keys == (hasKey ? [new.id] : []))

@@ -50,7 +50,7 @@ final class StreamEndpoint: ByteStreamDelegate, @unchecked Sendable {
     func write(_ bytes: [UInt8]) { withStream { $0.write(bytes) } }
 
     private func expectValidCallback() {
-        #expect(!isCalling && failure == nil, "told from within a call, or after the end")
+        #expect(!isCalling && failure == nil, "notified from inside a call, or after closing")
     }
 
     func didConnect() {
