@@ -71,7 +71,7 @@ import Testing
             cluster.waitUntil(timeout: .seconds(30)) {
                 let view = nodes[1].inspect { $0.view } ?? nil
                 return view?.members.count == 2 && view?.ledger(ledger.id) == nil
-            }, "its ledger is retired")
+            }, "the node's ledger is retired")
         nodes[1].crash(.kill)
         for other in [0, 2] {
             cluster.world.network.cut(from: 1, to: other)
@@ -136,6 +136,6 @@ import Testing
         #expect(received.all.allSatisfy { if case .unavailable = $0 { true } else { false } }, "\(received.all)")
         cluster.world.nodes[0].start()
         cluster.world.run(for: .seconds(20))
-        #expect(cluster.statuses(at: 1).count == 1, "it is back")
+        #expect(cluster.statuses(at: 1).count == 1, "the task is available again")
     }
 }

@@ -162,7 +162,7 @@ final class ClusterFixture: @unchecked Sendable {
         cluster.world.run(for: .seconds(10))
         #expect(cluster.statuses(at: 0).values.count { $0 == .completed } == 8)
         let runs = cluster.accepted.map { cluster.world.observations.runs(of: $0.id).count }
-        #expect(runs.count { $0 == 1 } == 4, "what the other node has done is done again: \(runs)")
+        #expect(runs.count { $0 == 1 } == 4, "the other node's tasks are rerun: \(runs)")
     }
 
     @Test func pausedNodeIsRemovedAndRejoins() {
@@ -221,7 +221,7 @@ final class ClusterFixture: @unchecked Sendable {
         #expect(flip.file == "view")
         node.start()
         guard case .down(.refused) = node.state else {
-            Issue.record("it runs: \(node.state)")
+            Issue.record("the node started: \(node.state)")
             return
         }
         node.loseDisk()

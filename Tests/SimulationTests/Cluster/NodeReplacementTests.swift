@@ -17,7 +17,7 @@ import Testing
     private func replace(_ node: SimulatedNode) throws -> SimulatedNode {
         #expect(
             cluster.waitUntil(timeout: .seconds(20)) { view(at: nodes[0])?.member(node.name) == nil },
-            "it is still listed")
+            "the node is still listed")
         let other = cluster.world.addNode(named: node.name)
         other.start()
         #expect(cluster.waitUntilConverged())
@@ -63,7 +63,7 @@ import Testing
             await $0.tasks.tasks(matching: TaskQuery())
         } _: { page in
             // The page is nil if the node exited before it could respond.
-            #expect(page?.missing != [], "it lists \(page?.tasks.count ?? 0) of 5 tasks")
+            #expect(page?.missing != [], "the node lists \(page?.tasks.count ?? 0) of 5 tasks")
         }
         #expect(waitForExitAsReplaced(nodes[1]))
     }
@@ -125,7 +125,7 @@ import Testing
         let identities = [nodes[0].identity, nodes[2].identity]
         cluster.world.network.healAll()
         #expect(cluster.waitUntilConverged(timeout: .seconds(60)))
-        #expect([nodes[0].identity, nodes[2].identity] == identities, "the majority had to return")
+        #expect([nodes[0].identity, nodes[2].identity] == identities, "recovery required the majority to return")
         #expect(view(at: nodes[0])?.losses == [])
         #expect(cluster.statuses(at: 1).count == 10)
     }

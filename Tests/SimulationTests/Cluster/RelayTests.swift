@@ -29,7 +29,7 @@ import Testing
         world.run(for: .seconds(8))
         let statuses = cluster.statuses(at: 1)
         #expect(statuses.count == 12 && statuses.values.allSatisfy { $0 == .completed }, "\(statuses.values)")
-        #expect(cluster.accepted.allSatisfy { world.observations.runs(of: $0.id).count == 1 }, "a task has run again")
+        #expect(cluster.accepted.allSatisfy { world.observations.runs(of: $0.id).count == 1 }, "a task ran twice")
         #expect(world.nodes.allSatisfy { $0.isUp && $0.inspect { $0.view?.members.count } == 3 })
     }
 }

@@ -42,7 +42,7 @@ import Testing
         nodes[backup].pause()
         #expect(
             cluster.world.run(until: { ledger(of: 0, at: 0)?.backups.isEmpty == true }, atMost: .seconds(20)),
-            "it was never released")
+            "the replica was never released")
         nodes[0].loseDisk()
         nodes[backup].resume()
         return (0, backup)
@@ -51,7 +51,7 @@ import Testing
     @Test func releasedReplicaIsUsedWhenAllListedReplicasAreLost() throws {
         let (owner, backup) = try loseTheOnlyListedCopy()
         cluster.world.run(for: .seconds(5))
-        #expect(cluster.statuses(at: backup).isEmpty, "its node may come back with its disk")
+        #expect(cluster.statuses(at: backup).isEmpty, "the replica's node may return with its disk")
         nodes[owner].start()
         #expect(cluster.waitUntilConverged())
         #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: backup).count == 20 })
@@ -117,7 +117,7 @@ import Testing
         #expect(!isDropped)
         #expect(
             cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: staleNode).count == 21 },
-            "it was never offered")
+            "the replica was never offered")
     }
 
     @Test func tasksUnknownToAForcedViewAreAdopted() throws {
@@ -129,7 +129,7 @@ import Testing
         let statuses = cluster.statuses(at: 0)
         #expect(statuses.count == 20 && statuses.values.allSatisfy { $0 == .completed })
         let runs = cluster.accepted.map { cluster.world.observations.runs(of: $0.id).count }
-        #expect(runs.allSatisfy { $0 == 1 }, "two nodes have offered each of them")
+        #expect(runs.allSatisfy { $0 == 1 }, "two nodes offered each task")
     }
 
     @Test func rolledBackDiskIsRejected() throws {

@@ -27,14 +27,14 @@ import Testing
         let cluster = try Self.makeClusterWithReplacedNode(isProbed: true)
         func reason() throws -> String? { try cluster.call(at: 3) { [await $0.health.rollingRestartBlocker()] }[0] }
         #expect(try reason()?.contains("the cluster is re-replicating") == true)
-        #expect(try cluster.call(at: 3) { [await $0.health.notReadyReason()] } == [nil], "it takes tasks meanwhile")
+        #expect(try cluster.call(at: 3) { [await $0.health.notReadyReason()] } == [nil], "the node accepts tasks in the meantime")
         for _ in 0..<60 where try reason() != nil { cluster.world.run(for: .seconds(1)) }
         #expect(try reason() == nil)
 
         // The next node can now be stopped safely.
         cluster.world.nodes[2].crash(.kill)
         #expect(cluster.waitUntilConverged())
-        #expect(try reason() == nil, "who was ready stays so")
+        #expect(try reason() == nil, "a node that was ready stays ready")
         let warnings = try cluster.call(at: 0) { await $0.monitoring.clusterReport().warnings }
         #expect(!warnings.contains { $0.contains("considered lost") }, "\(warnings)")
     }

@@ -50,7 +50,7 @@ import Testing
             return spec
         }
 
-        private func name(_ text: String) -> NodeName { NodeName(text) ?? { preconditionFailure("a name") }() }
+        private func name(_ text: String) -> NodeName { NodeName(text) ?? { preconditionFailure("invalid name") }() }
 
         /// Submits one day's workload.
         func runDay(_ day: Int) {
@@ -149,7 +149,7 @@ import Testing
         "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,
     ]
 
-    @Test(.enabled(if: !TestScale.isQuick, "it runs in the second tier"))
+    @Test(.enabled(if: !TestScale.isQuick, "runs in the second test tier"))
     func retainedStateDoesNotGrowOverAYear() {
         let workload = DailyWorkload(Self.settings)
         workload.world.run(for: .seconds(10))

@@ -66,7 +66,7 @@ private final class TransportFixture: @unchecked Sendable {
     }
 
     private func name(_ index: Int) -> NodeName {
-        NodeName("n\(index)") ?? { preconditionFailure("a name") }()
+        NodeName("n\(index)") ?? { preconditionFailure("invalid name") }()
     }
 
     func start(_ index: Int) {

@@ -54,7 +54,7 @@ private final class RegistryFixture: @unchecked Sendable {
 
     func run(_ duration: Duration) { _ = timeline.run(until: timeline.now + duration) { false } }
 
-    func name(_ text: String) -> NodeName { NodeName(text) ?? { preconditionFailure("a name") }() }
+    func name(_ text: String) -> NodeName { NodeName(text) ?? { preconditionFailure("invalid name") }() }
 
     func member(_ text: String, generation: UInt64 = 1, cluster: ClusterID? = nil) -> RegisteredMember {
         let address = Address(host: "10.0.0.1", port: 1)

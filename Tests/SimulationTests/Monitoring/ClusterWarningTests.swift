@@ -96,7 +96,7 @@ import Testing
             name: "nightly", timing: .interval(600_000),
             task: TaskSpec(type: SimulatedHandler.taskType, payload: HandlerScript(milliseconds: 5).payload))
         guard case .created(let report)? = Self.call(cluster, at: 0, { await $0.schedules.setSchedule(draft) }) else {
-            Issue.record("it is not made")
+            Issue.record("the schedule was not created")
             return
         }
         cluster.world.run(for: .seconds(590))
@@ -144,7 +144,7 @@ import Testing
         let survivor = try #require(cluster.world.nodes.firstIndex { !holders.contains($0.name) })
         cluster.world.run(for: .seconds(30))
         guard case .unavailable(let reason)? = lookUpTask(task.id, at: survivor) else {
-            Issue.record("it is told as \(String(describing: lookUpTask(task.id, at: survivor)))")
+            Issue.record("expected the task to be unavailable, got \(String(describing: lookUpTask(task.id, at: survivor)))")
             return
         }
         #expect(reason.contains("5000-byte result") && holders.allSatisfy { reason.contains($0.rawValue) }, "\(reason)")
@@ -155,7 +155,7 @@ import Testing
 
         cluster.world.run(for: .seconds(600))
         guard case .found(let lost)? = lookUpTask(task.id, at: survivor) else {
-            Issue.record("it is not told")
+            Issue.record("the task was not found")
             return
         }
         #expect(lost.status == .completed && lost.result == nil && lost.failure?.type == "result_lost")
@@ -165,7 +165,7 @@ import Testing
         #expect(cluster.waitUntilConverged())
         cluster.world.run(for: .seconds(5))
         guard case .found(let found)? = lookUpTask(task.id, at: survivor) else {
-            Issue.record("it is not told")
+            Issue.record("the task was not found")
             return
         }
         #expect(found.result?.count == 5000 && found.failure == nil)

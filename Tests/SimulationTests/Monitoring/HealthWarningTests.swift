@@ -92,7 +92,7 @@ import Testing
         let checkedKinds = node.inspect {
             $0.context.components.queue.onLoop { $0.node.health.warningTextsByKind(on: $0).map(\.0) }
         }
-        #expect(checkedKinds?.contains(kind) == true, "nothing looks for it")
+        #expect(checkedKinds?.contains(kind) == true, "no check detects this warning")
 
         let injected = HealthWarning(kind: kind, text: "something is wrong: do this")
         let expectedText = try Self.provokeWarning(kind, in: cluster)
@@ -132,7 +132,7 @@ import Testing
         let common = try #require(rules.first { $0.contains("apus_warnings{kind!~") })
         guard common.split(separator: "\"")[1].split(separator: "|").contains("\(kind.rawValue)") else { return }
         let metric = try #require(
-            Self.dedicatedAlertMetrics[kind], "it is left out of ApusConcern, and has no alert of its own")
+            Self.dedicatedAlertMetrics[kind], "the warning is excluded from ApusConcern and has no alert of its own")
         #expect(rules.contains { $0.contains(metric) })
     }
 }

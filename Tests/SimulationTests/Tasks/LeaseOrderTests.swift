@@ -25,7 +25,7 @@ import Testing
         let worker = try #require(NodeName("worker-\(node)"))
         let request = LeaseRequest(worker: worker, taskTypes: ["t"], queues: queues, limit: max, wait: wait)
         guard case .tasks(let tasks, _) = try cluster.call(at: node, { await $0.workers.leaseTasks(request) }) else {
-            Issue.record("nothing is given")
+            Issue.record("no task was leased")
             return []
         }
         return tasks
@@ -86,7 +86,7 @@ import Testing
     }
 
     /// With 50 owners, a node's information about the other owners is at most 250 ms old.
-    @Test(.enabled(if: !TestScale.isQuick, "it runs in the second tier"))
+    @Test(.enabled(if: !TestScale.isQuick, "runs in the second test tier"))
     func orderHoldsWithFiftyOwnersWhenOneIsSlow() throws {
         let cluster = try Self.makeCluster(57, nodes: 50)
         for node in 0..<50 { try Self.submit(cluster, at: node, 8, key: "large") }
@@ -99,8 +99,8 @@ import Testing
             try Self.submit(cluster, at: node, 1, priority: .high)
             cluster.world.run(for: bound)
             let begin = cluster.world.now
-            #expect(try Self.lease(cluster, at: 0).first?.spec.priority == .high, "of node \(node)")
-            #expect(cluster.world.now - begin < slow.latency, "the slow one is not waited for")
+            #expect(try Self.lease(cluster, at: 0).first?.spec.priority == .high, "node \(node)")
+            #expect(cluster.world.now - begin < slow.latency, "the slow node does not delay the response")
         }
         try Self.submit(cluster, at: 25, 10, key: "small")
         cluster.world.run(for: bound)
@@ -165,7 +165,7 @@ import Testing
             case .success(let diagnosis) = try cluster.call(
                 at: 2, { await $0.result { try await $0.tasks.diagnosis(of: task.id) } })
         else {
-            Issue.record("no story")
+            Issue.record("expected a diagnosis")
             return
         }
         let names = [0, 2].compactMap { cluster.world.nodes[$0].identity?.name }

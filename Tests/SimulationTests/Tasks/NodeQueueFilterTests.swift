@@ -48,7 +48,7 @@ import Testing
         for node in 0..<2 {
             let id = try #require(try Self.submit(cluster, at: node, 1, to: "mail").first)
             cluster.world.run(for: .milliseconds(10))
-            #expect(cluster.world.observations.runs(of: id).map(\.node) == [1], "of node \(node)")
+            #expect(cluster.world.observations.runs(of: id).map(\.node) == [1], "node \(node)")
         }
     }
 }

@@ -77,7 +77,7 @@ import Testing
             case .success(let diagnosis)? = Self.call(
                 cluster, at: 2, { await $0.result { try await $0.tasks.diagnosis(of: first) } })
         else {
-            Issue.record("no story")
+            Issue.record("expected a diagnosis")
             return
         }
         #expect(diagnosis.explanation.reason == .queuePaused)
@@ -164,7 +164,7 @@ import Testing
     @Test func maxLengthIsClusterWide() throws {
         let cluster = Self.makeCluster(34)
         try Self.changeQueueSettings(cluster, at: 0, "mail", .maxLength(10), .isPaused(true))
-        #expect(Self.submit(cluster, at: 1, 8, queue: "mail").count == 8, "the others have room when this node has not")
+        #expect(Self.submit(cluster, at: 1, 8, queue: "mail").count == 8, "the other nodes have capacity when this node has none")
         #expect(Self.submit(cluster, at: 2, 5, queue: "mail").count == 2)
         #expect(Self.submit(cluster, at: 0, 1, queue: "mail").isEmpty)
         #expect(Self.submit(cluster, at: 0, 3, queue: "other").count == 3)
@@ -216,6 +216,6 @@ import Testing
             worst = max(worst, earlier)
             cluster.world.run(for: .milliseconds(37))
         }
-        #expect(worst <= 1, "\(worst) starts came first at its node")
+        #expect(worst <= 1, "\(worst) starts were first at their node")
     }
 }

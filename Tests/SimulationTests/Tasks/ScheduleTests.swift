@@ -77,7 +77,7 @@ import Testing
         #expect(cluster.waitUntilConverged())
         cluster.world.run(for: .seconds(12))
         let times = Self.firingTimes(cluster, report, at: 2)
-        #expect(Set(times).count == times.count, "each once: \(times)")
+        #expect(Set(times).count == times.count, "each fires once: \(times)")
         let last = try #require(times.last)
         #expect(last >= 340)
         #expect(Array(times.prefix(3)) == [10, 20, 30])
@@ -108,7 +108,7 @@ import Testing
                 cluster.world.nodes[3].inspect { $0.view?.member($0.identity) != nil } ?? false
             })
         cluster.world.run(for: .seconds(20))
-        #expect(homes() != before, "some have another home")
+        #expect(homes() != before, "some schedules have a different home")
         for report in reports {
             let times = Self.firingTimes(cluster, report, at: 3)
             let last = try #require(times.last)
@@ -133,7 +133,7 @@ import Testing
             #expect((-100...4200).contains(delay))
             delays.insert(delay / 200)
         }
-        #expect(delays.count > 3, "as if at random: \(delays)")
+        #expect(delays.count > 3, "evenly distributed: \(delays)")
         #expect(shown.next.count == 5 && shown.version == report.version)
     }
 
@@ -165,7 +165,7 @@ import Testing
         }()
         guard case .unknownTimeZone(let reason)? = Self.call(cluster, at: 0, { await $0.schedules.setSchedule(zone) })
         else {
-            Issue.record("a time zone that nobody knows")
+            Issue.record("an unknown time zone was accepted")
             return
         }
         #expect(reason.contains("Mars/Olympus"))

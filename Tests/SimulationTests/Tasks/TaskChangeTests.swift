@@ -46,7 +46,7 @@ import Testing
             case .success(.applied(let snapshot?))? = Self.call(
                 cluster, at: 2, { await $0.result { try await $0.tasks.applyChange(.retry, to: id) } })
         else {
-            Issue.record("it was not run again")
+            Issue.record("the task was not retried")
             return
         }
         #expect(snapshot.run == 2)
@@ -56,7 +56,7 @@ import Testing
             case .success(let diagnosis)? = Self.call(
                 cluster, at: 1, { await $0.result { try await $0.tasks.diagnosis(of: id) } })
         else {
-            Issue.record("no story")
+            Issue.record("expected a diagnosis")
             return
         }
         let kinds = diagnosis.transitions.map(\.kind)
@@ -100,14 +100,14 @@ import Testing
             ])
         }
         guard case .accepted(let task)? = submitted?.first else {
-            Issue.record("it was not accepted")
+            Issue.record("the task was not accepted")
             return
         }
         guard
             case .success(let diagnosis)? = Self.call(
                 cluster, at: 1, { await $0.result { try await $0.tasks.diagnosis(of: task.id) } })
         else {
-            Issue.record("no story")
+            Issue.record("expected a diagnosis")
             return
         }
         #expect(diagnosis.explanation.reason == .notDue)
@@ -116,7 +116,7 @@ import Testing
             await $0.result { try await $0.tasks.applyChange(.change(priority: .critical, delay: 0), to: task.id) }
         }
         guard case .success(.applied(let snapshot?))? = changed else {
-            Issue.record("it was not changed")
+            Issue.record("the task was not changed")
             return
         }
         #expect(snapshot.spec.priority == .critical)
