@@ -76,7 +76,7 @@ import Testing
                 == ChildTask(
                     ref: "split-then", taskType: "gather", payload: Array("null".utf8), dependsOn: [0, 1]))
         let (alone, _) = try await run(#"{"task_type":"echo","items":[],"then":"gather"}"#)
-        #expect(alone.map(\.ref) == ["split-then"], "of nothing as well")
+        #expect(alone.map(\.ref) == ["split-then"], "also for an empty list")
         #expect(try await run(#"{"task_type":"echo","items":[]}"#).result == #"{"added":[]}"#)
     }
 
@@ -125,7 +125,7 @@ import Testing
             try await run(#"{"task_type":"echo","group":"g"}"#, after: "[1,\"x\(largest.dropFirst())]")
         }
         #expect(failure?.message.hasPrefix("item 1 is 1048577 bytes") == true)
-        #expect(batchSizes.all.withLock { $0 } == [3, 1], "none is added")
+        #expect(batchSizes.all.withLock { $0 } == [3, 1], "no step is added")
     }
 
     @Test func itemAndParentCountsAreLimited() async throws {

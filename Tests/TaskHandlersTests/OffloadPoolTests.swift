@@ -40,7 +40,7 @@ import Testing
         let gate = Gate()
         async let first: Void = pool.run { try gate.blockUntilOpened($0) }
         await gate.waitUntilEntered()
-        let second = Task { try await pool.run { _ in Issue.record("it started") } }
+        let second = Task { try await pool.run { _ in Issue.record("the job started") } }
         second.cancel()
         gate.open()
         await #expect(throws: CancellationError.self) { try await second.value }

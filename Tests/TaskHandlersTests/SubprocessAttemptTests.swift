@@ -37,7 +37,7 @@ import Testing
             case .result(let result) = try roundTrip(
                 await runSerialized(try await SubprocessAttempt(attempt("data", query))))
         else {
-            Issue.record("no result")
+            Issue.record("expected a result")
             return
         }
         let inProcess = try await work.run("data", query)
@@ -47,7 +47,7 @@ import Testing
             case .failure(let error) = try roundTrip(
                 await runSerialized(SubprocessAttempt(attempt("data", #"{"inputs":1}"#))))
         else {
-            Issue.record("no failure")
+            Issue.record("expected a failure")
             return
         }
         #expect(error == expectedError)
@@ -63,7 +63,7 @@ import Testing
             subprocessAttempt.parents.first?.result == Array("[1,2]".utf8)
                 && subprocessAttempt.parents.first?.failure?.message == "b")
         guard case .result(let result) = await runSerialized(subprocessAttempt) else {
-            Issue.record("no result")
+            Issue.record("expected a result")
             return
         }
         #expect(String(decoding: result, as: UTF8.self).contains(#""result":[1,2]"#))
@@ -129,7 +129,7 @@ import Testing
             deadline: Timestamp(milliseconds: 4), workDirectory: work.path, node: try #require(NodeName("node-1")),
             fetchResult: { _ in Array("[1,2]".utf8) })
         let alone = await #expect(throws: HandlerError.self) { try await GatherHandler().run(join) }
-        #expect(alone?.type == "cluster_unavailable", "it does not pass the group over in silence")
+        #expect(alone?.type == "cluster_unavailable", "the group is not silently ignored")
         join.cluster = InMemoryClusterAccess(
             steps: zip(ids, outcomes).map { PagedParent(id: $0, ref: "g\($0.low)", outcome: $1) })
         let (result, requests) = try await run(join)
