@@ -35,7 +35,7 @@ import Testing
         finishAttempt(a)
         #expect(holder.unsettledReports.count == 1)
         receiveAssignments([a])
-        #expect(holder.heldCount == 0, "what was finished is not run again")
+        #expect(holder.heldCount == 0, "a finished task is not rerun")
         holder.removeSettledReports([a.attempt])
         #expect(holder.unsettledReports.isEmpty)
         finishAttempt(b)
@@ -76,7 +76,7 @@ import Testing
         stopAttempt(d)
         #expect(holder.unsettledReports.contains(AttemptReport(attempt: d.attempt, outcome: .stopped)))
         #expect(Set(holder.takeNewReports().map(\.attempt)) == [b.attempt, c.attempt, d.attempt])
-        #expect(holder.takeNewReports().isEmpty, "each is new once")
+        #expect(holder.takeNewReports().isEmpty, "each is reported as new only once")
         holder.removeSettledReports([d.attempt])
         effects = []
         receiveAssignments([d])
@@ -100,7 +100,7 @@ import Testing
         holder.setFenced(true, timestamp: Sample.timestamp, into: &effects)
         receiveAssignments([b, c])
         finishAttempt(a)
-        #expect(effects == [.run(a), .reportsReady], "what runs goes on, what waits does not begin")
+        #expect(effects == [.run(a), .reportsReady], "running tasks continue, and waiting tasks do not start")
         #expect(holder.heldCount == 2)
         holder.setFenced(false, timestamp: Sample.timestamp, into: &effects)
         #expect(effects.dropFirst(2) == [.run(b), .run(c)])
@@ -133,6 +133,6 @@ import Testing
             _ = holder.verifyHeldAttempts([Self.makeAssignment(number).attempt])
         }
         receiveAssignments([Self.makeAssignment(0), Self.makeAssignment(1)])
-        #expect(effects == [.run(Self.makeAssignment(0))], "the oldest bar is forgotten, the next one is not")
+        #expect(effects == [.run(Self.makeAssignment(0))], "only the oldest block is evicted")
     }
 }

@@ -154,7 +154,7 @@ import Testing
         #expect(replica.handle(Self.makeChunk(true, false, Sample.position(2, 9), [11])) == .copying)
         #expect(
             replica.handle(Sample.appendRequest(2, after: Sample.position(2, 9), [Sample.entry(2, 10)])) == .copying)
-        #expect(replica.copy.last == Sample.position(1, 3), "what it has acknowledged stays until the last chunk")
+        #expect(replica.copy.last == Sample.position(1, 3), "acknowledged entries are kept until the last chunk")
         #expect(
             replica.handle(Self.makeChunk(false, true, Sample.position(2, 10), [12])) == .held(Sample.position(2, 10)))
         #expect(replica.copy.state.sortedIDs == [10, 11, 12].map(Sample.task))

@@ -181,7 +181,7 @@ import Testing
             }
         }
         stored.handleSnapshotEnd()
-        #expect(parts > 5, "a task a part")
+        #expect(parts > 5, "one task per part")
         #expect(Self.taskNumbers(stored) == [])
         #expect(stored.copies.first?.last == Sample.position(2, 1))
         #expect(Self.taskNumbers(stored, of: Self.other) == [1, 2, 3, 4])

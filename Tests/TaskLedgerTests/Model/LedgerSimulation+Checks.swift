@@ -39,12 +39,12 @@ extension LedgerSimulation {
                 }
                 guard let copy = nodes[node].copy(of: ledger.id) else {
                     return recordViolation(
-                        "\(replica) is listed for \(ledger.id), has nothing, and \(last) is committed")
+                        "\(replica) is listed for \(ledger.id) but has no entries, and \(last) is committed")
                 }
                 let held = copy.position(at: last.sequence)
                 if copy.last.sequence < last.sequence || held ?? last != last {
                     return recordViolation(
-                        "\(replica) is listed for \(ledger.id), is at \(copy.last), and \(last) is committed")
+                        "\(replica) is listed for \(ledger.id) but is at \(copy.last), and \(last) is committed")
                 }
             }
         }
@@ -58,10 +58,10 @@ extension LedgerSimulation {
         if assignment.spec.delivery == .atMostOnce,
             !oracle.started.insert(.init(task: id, run: assignment.token.run)).inserted
         {
-            recordViolation("\(id), at most once, starts again with \(assignment.token) at \(nodes[node].name)")
+            recordViolation("the at-most-once task \(id) started again with \(assignment.token) at \(nodes[node].name)")
         }
         if assignment.isIsolated, nodes[node].holder.runningCount > 1 {
-            recordViolation("\(id) may be poison, and is not alone")
+            recordViolation("\(id) may be a poison task, but is not isolated")
         }
         for run in oracle.running[id] ?? [] where run.token < assignment.token {
             // Attempts may overlap if the earlier executor was suspected, or if its local start was never committed.
@@ -108,7 +108,7 @@ extension LedgerSimulation {
                 }
                 if other.last != copy.last { return "\(backup) has \(ledger.id) up to \(other.last) of \(copy.last)" }
                 if other.state.tasks != copy.state.tasks {
-                    recordViolation("\(backup) folds \(ledger.id) to something else")
+                    recordViolation("\(backup) replays \(ledger.id) to a different state")
                 }
             }
         }

@@ -332,7 +332,7 @@ extension LedgerSimulation {
                 send(.stop(attempt), from: node, to: other)
             }
         case .ship, .shardsShipped:
-            preconditionFailure("no key has a home here")
+            preconditionFailure("this simulation has no key homes")
         case .settled(let attempts, let executor):
             if executor == nodes[node].id {
                 nodes[node].holder.removeSettledReports(attempts)
@@ -357,7 +357,7 @@ extension LedgerSimulation {
     private func checkFencingDelay(of assignment: Assignment, at node: Int) {
         guard let fencedUntil = nodes[node].fencingDeadlines[assignment.ledger], now < fencedUntil else { return }
         recordViolation(
-            "\(assignment.id) of \(assignment.ledger) is started or granted by \(nodes[node].name) while it rests")
+            "\(assignment.id) of \(assignment.ledger) was started or granted by \(nodes[node].name) during its fencing delay")
     }
 
     private func sendReplicationMessage(

@@ -34,11 +34,11 @@ import Testing
     }
 
     @Test func invariantsHoldWithTwoReplicasOnFourNodes() {
-        Self.runSimulations(.init(), Self.seeds(60, from: 1), "two copies")
+        Self.runSimulations(.init(), Self.seeds(60, from: 1), "two replicas")
     }
 
     @Test func invariantsHoldWithThreeReplicasOnFourNodes() {
-        Self.runSimulations(.init(copies: 3, crashes: 3), Self.seeds(40, from: 1000), "three copies")
+        Self.runSimulations(.init(copies: 3, crashes: 3), Self.seeds(40, from: 1000), "three replicas")
     }
 
     /// Covers copies of several chunks, with links that break during the transfer.
@@ -51,7 +51,7 @@ import Testing
     @Test func invariantsHoldWithThreeReplicasAndLargePayloads() {
         Self.runSimulations(
             .init(copies: 3, suspicions: 3, linkFailures: 15, drains: 2, payload: 200_000), Self.seeds(40, from: 4000),
-            "three large copies")
+            "three replicas with large payloads")
     }
 
     @Test func invariantsHoldWithFrequentFalseSuspicions() {

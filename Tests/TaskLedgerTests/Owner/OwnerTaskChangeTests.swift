@@ -98,7 +98,7 @@ import Testing
         #expect(evenLater == .done)
         harness.now += .seconds(6)
         harness.fireDueTimers()
-        #expect(harness.runTurn().starts.isEmpty, "the alarm of before does not count")
+        #expect(harness.runTurn().starts.isEmpty, "the earlier timer is ignored")
         harness.now += .seconds(3)
         harness.fireDueTimers()
         #expect(harness.runTurn().starts.map(\.id) == [id])
@@ -114,7 +114,7 @@ import Testing
         let decision = harness.applyChange(.change(priority: nil, delay: 0), for: id)
         #expect(decision == .done)
         #expect(harness.runTurn().starts.map(\.token.attempt) == [2])
-        #expect(harness.owner.task(id)?.failures == 1, "the retry is used up all the same")
+        #expect(harness.owner.task(id)?.failures == 1, "the retry is still consumed")
     }
 
     @Test func delayPastTheExpiryIsRejected() throws {
@@ -135,7 +135,7 @@ import Testing
         #expect(decision == .done)
         let record = try #require(harness.task(id))
         #expect(record.status == .pending)
-        #expect(record.enqueuedAt == harness.now, "it does not pass what is new")
+        #expect(record.enqueuedAt == harness.now, "the task does not overtake new tasks")
         #expect((record.run, record.attempts, record.failures, record.interruptions) == (2, 0, 0, 0))
         harness.owner.setFreeSlots(1)
         let start = try #require(harness.runTurn().starts.first)
@@ -154,7 +154,7 @@ import Testing
         #expect(decision == .done)
         let first = AttemptID(ledger: Sample.ledger, id: id, token: Sample.token(1))
         harness.reportOutcome(first, .failed(Sample.finalFailure))
-        #expect(harness.owner.task(id)?.duplicatesDiscarded == 0, "the same report again is no second outcome")
+        #expect(harness.owner.task(id)?.duplicatesDiscarded == 0, "a repeated report is not a second outcome")
         harness.reportOutcome(AttemptID(ledger: Sample.ledger, id: id, token: Sample.token(2)), .completed([9]))
         #expect(harness.status(id) == .pending)
         #expect(harness.owner.task(id)?.duplicatesDiscarded == 1)

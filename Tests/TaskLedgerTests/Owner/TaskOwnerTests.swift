@@ -228,7 +228,7 @@ final class OwnerHarness {
             Self.makeSpec(2),
             Self.makeSpec(2))
         #expect(harness.grantToThief(9, minimum: .high, bytes: 1000).map(\.id) == [ids[1]])
-        #expect(harness.grantToThief(9, bytes: 1).count == 1, "one task is granted however large")
+        #expect(harness.grantToThief(9, bytes: 1).count == 1, "one task is granted regardless of its size")
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 
@@ -271,7 +271,7 @@ final class OwnerHarness {
         harness.now = harness.now + .milliseconds(100)
         harness.owner.fireDueTimers(at: harness.now, timestamp: Sample.timestamp)
         #expect(harness.status(ids[1]) == .expired)
-        #expect(harness.status(ids[0]) == .processing, "what was started goes on")
+        #expect(harness.status(ids[0]) == .processing, "started tasks continue")
     }
 
     @Test func taskReturnedAfterItsExpiryTimeExpires() throws {
@@ -330,7 +330,7 @@ final class OwnerHarness {
             let isIsolated = round >= Limits.interruptionsBeforeIsolation
             if isIsolated {
                 harness.owner.setFreeSlots(1)
-                #expect(harness.runTurn().starts.isEmpty, "it waits until nothing else runs")
+                #expect(harness.runTurn().starts.isEmpty, "the task waits until nothing else is running")
                 harness.owner.setFreeSlots(2)
             }
             let start = try #require(harness.runTurn().starts.first)

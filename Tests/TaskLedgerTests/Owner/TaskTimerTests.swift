@@ -26,7 +26,7 @@ import Testing
         harness.reportOutcome(starts[1].attempt, .failed(Sample.finalFailure))
         #expect(Self.timerDeadlines(harness).count == 1)
         harness.reportOutcome(starts[2].attempt, .released)
-        #expect(Self.timerDeadlines(harness).count == 1, "it waits again, and may still be too late")
+        #expect(Self.timerDeadlines(harness).count == 1, "the task waits again and may still expire")
         _ = harness.cancel(ids[2])
         #expect(Self.timerDeadlines(harness).isEmpty && harness.owner.nextTimerDeadline == nil)
         #expect(harness.owner.firstInvariantViolation() == nil)

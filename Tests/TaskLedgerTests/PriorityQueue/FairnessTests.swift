@@ -254,7 +254,7 @@ import Testing
         #expect(harness.owner.waitCause(of: try #require(harness.task(ids[0])), at: harness.now) == .queuePaused)
         harness.owner.setQueueRules([:])
         #expect(harness.owner.readyCount == 2)
-        #expect(harness.grantToThief(1).map(\.id) == [ids[1]], "the first is kept for an own slot")
+        #expect(harness.grantToThief(1).map(\.id) == [ids[1]], "the first task is reserved for a local slot")
         #expect(harness.owner.waitCause(of: try #require(harness.task(ids[0])), at: harness.now) == .next)
     }
 

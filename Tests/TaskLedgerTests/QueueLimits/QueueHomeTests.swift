@@ -116,7 +116,7 @@ import Testing
         #expect(harness.requestCredits("a", wanted: 0, unused: 6).map(\.credits) == [0])
         #expect(harness.requestCredits("b", wanted: 10).map(\.credits) == [6])
         #expect(harness.requestCredits("b", wanted: 0, unused: 60).map(\.credits) == [0])
-        #expect(harness.requestCredits("b", wanted: 60).map(\.credits) == [10], "no more than a burst comes back")
+        #expect(harness.requestCredits("b", wanted: 60).map(\.credits) == [10], "at most one burst is returned")
     }
 
     @Test func noCreditIsGrantedUntilAllOwnersReportTheirLeases() {
@@ -143,7 +143,7 @@ import Testing
         #expect(harness.requestCredits("a", wanted: 4, held: [1: 0]).map(\.credits) == [1])
         // Node b has left. Its ledger first has no primary, and then node a takes it over.
         harness.install(concurrency: 4, ledgers: [1], members: ["a"])
-        #expect(harness.requestCredits("a", wanted: 4, held: [1: 1]).isEmpty, "what b had may still run at thieves")
+        #expect(harness.requestCredits("a", wanted: 4, held: [1: 1]).isEmpty, "tasks of b may still be running on thieves")
         harness.install(concurrency: 4, ledgers: [1, 2], term: 2, members: ["a"])
         #expect(harness.requestCredits("a", wanted: 4, held: [1: 1, 2: 1]).map(\.credits).last == 2)
         harness.install(concurrency: 4, ledgers: [1], term: 2, listed: [1], members: ["a"])
@@ -188,7 +188,7 @@ import Testing
         #expect(harness.owner.readyCount == 1)
         let request = try #require(harness.owner.takeCreditRequests(spare: 3, at: harness.now).first)
         #expect(request.wanted == 3 && request.leaseCounts == [.init(ledger: Sample.ledger, count: 0)])
-        #expect(harness.owner.takeCreditRequests(spare: 3, at: harness.now).isEmpty, "it waits for the answer")
+        #expect(harness.owner.takeCreditRequests(spare: 3, at: harness.now).isEmpty, "the request waits for the response")
         #expect(harness.runTurn().starts.count == 1, "the task of the other queue")
         harness.owner.receive(
             CreditGrant(number: request.number, credits: 2), of: "q", number: request.number, sent: harness.now,
@@ -206,7 +206,7 @@ import Testing
         harness.owner.receive(
             CreditGrant(number: next.number, credits: 1), of: "q", number: next.number, sent: harness.now,
             at: harness.now)
-        #expect(harness.owner.readyCount == 0, "what was lent for an earlier claim is void")
+        #expect(harness.owner.readyCount == 0, "a grant for an earlier claim is void")
     }
 
     @Test func expiredCreditsAreReturnedAndANewViewInvalidatesCredits() throws {

@@ -12,7 +12,7 @@ import Testing
         limits.rules = ["q": QueueRules(hasRate: true), "free": QueueRules()]
         #expect(limits.invalidateCredits() == ["q"])
         #expect(limits.makeRequest(2, of: "q", at: now)?.number == 1)
-        #expect(limits.makeRequest(2, of: "q", at: now) == nil, "it waits for the answer")
+        #expect(limits.makeRequest(2, of: "q", at: now) == nil, "the request waits for the response")
         return limits
     }
 

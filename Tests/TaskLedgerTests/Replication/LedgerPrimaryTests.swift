@@ -70,7 +70,7 @@ import Testing
         _ = exchangeMessages(with: [Self.a.name])
         #expect(primary.commitWithInstantSync() == [])
         primary.install(viewNumber: 3, backups: [Self.a])
-        #expect(primary.commitWithInstantSync() == [4], "only a view releases a backup")
+        #expect(primary.commitWithInstantSync() == [4], "only a view releases a backup replica")
     }
 
     @Test mutating func caughtUpLearnerIsProposedForPromotionAndRequiredForCommits() {
@@ -83,7 +83,7 @@ import Testing
             return
         }
         appendEntries()
-        #expect(primary.commitWithInstantSync() == [], "from the ask on it is required")
+        #expect(primary.commitWithInstantSync() == [], "the replica is required as soon as it is requested")
         _ = exchangeMessages(with: [Self.a.name])
         #expect(primary.commitWithInstantSync() == [4])
     }
@@ -124,7 +124,7 @@ import Testing
         #expect(primary.commitWithInstantSync() == [])
         primary.install(viewNumber: 2, backups: [])
         #expect(primary.commitWithInstantSync() == [1])
-        #expect(primary.learner == nil, "it has to be chosen anew, or it would be asked for in every view")
+        #expect(primary.learner == nil, "the learner must be chosen again, or every view would request it")
     }
 
     /// Entries from earlier terms may already be committed, so a learner that lacks them must not be promoted.
@@ -203,13 +203,13 @@ import Testing
             }
             _ = test.exchangeMessages(with: [Self.a.name])
             _ = test.primary.commitWithInstantSync()
-            #expect(test.primary.committed == test.primary.copy.last.sequence, "cut at \(cut)")
+            #expect(test.primary.committed == test.primary.copy.last.sequence, "interrupted at \(cut)")
             let tasks = test.replicas[Self.a.name]?.copy.state.sortedIDs.map(\.low)
             let differing = test.primary.copy.state.sortedIDs.filter {
                 test.replicas[Self.a.name]?.copy.state[$0] != test.primary.copy.state[$0]
             }
-            #expect(differing.map(\.low) == [], "cut at \(cut)")
-            #expect(tasks == test.primary.copy.state.sortedIDs.map(\.low), "cut at \(cut)")
+            #expect(differing.map(\.low) == [], "interrupted at \(cut)")
+            #expect(tasks == test.primary.copy.state.sortedIDs.map(\.low), "interrupted at \(cut)")
             #expect(test.replicas[Self.a.name]?.copy.last == test.primary.copy.last)
         }
     }
@@ -255,13 +255,13 @@ import Testing
         effects = []
         let deadline = Instant.zero + Limits.replicaTimeout
         primary.checkFollowers(at: deadline, isLinked: { _ in false }, into: &effects)
-        #expect(effects.count == 1, "only the ask is repeated: \(effects)")
+        #expect(effects.count == 1, "only the request is repeated: \(effects)")
         effects = []
         primary.checkFollowers(at: deadline + .nanoseconds(1), isLinked: { _ in false }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
         #expect(effects.contains { if case .promotionFailed(_, _, Self.b, view: 2) = $0 { true } else { false } })
         appendEntries()
-        #expect(primary.commitWithInstantSync() == [], "until a later view both are waited for")
+        #expect(primary.commitWithInstantSync() == [], "both replicas are required until a later view")
     }
 
     /// The link is up but the replica does not respond, for example because its disk is full. A primary that was paused
@@ -285,15 +285,15 @@ import Testing
         let isLinked: (NodeName) -> Bool = { $0 == Self.a.name }
         #expect(primary.isIdle(isLinked: isLinked))
         primary.install(viewNumber: 2, backups: [Self.a])
-        #expect(!primary.isIdle(isLinked: isLinked), "it was not located")
+        #expect(!primary.isIdle(isLinked: isLinked), "the replica's position is unknown")
         _ = exchangeMessages(with: [Self.a.name])
         _ = primary.commitWithInstantSync()
         #expect(primary.isIdle(isLinked: isLinked))
-        #expect(!primary.isIdle { _ in false }, "a lost link is to be noticed")
+        #expect(!primary.isIdle { _ in false }, "a lost link must be detected")
         appendEntries()
         #expect(!primary.isIdle(isLinked: isLinked))
         _ = exchangeMessages(with: [Self.a.name])
-        #expect(!primary.isIdle(isLinked: isLinked), "something hangs on the commit")
+        #expect(!primary.isIdle(isLinked: isLinked), "an effect is waiting for the commit")
         _ = primary.commitWithInstantSync()
         #expect(primary.isIdle(isLinked: isLinked))
         primary.addLearner(Self.b)
@@ -329,7 +329,7 @@ extension LedgerPrimaryTests {
             Issue.record("\(reports)")
             return
         }
-        #expect(replicas[Self.a.name]?.copy.last.sequence == 3, "it gets what it lacks all the same")
+        #expect(replicas[Self.a.name]?.copy.last.sequence == 3, "the replica still receives its missing entries")
         // Once removed and caught up, the replica is the preferred candidate, and is promoted like any other learner.
         primary.install(viewNumber: 3, backups: [])
         #expect(primary.removedBackups == [Self.a])
@@ -368,6 +368,6 @@ extension LedgerPrimaryTests {
         effects = []
         _ = exchangeMessages(with: [Self.a.name])
         primary.checkFollowers(at: .zero, isLinked: { _ in true }, into: &effects)
-        #expect(unreachableReportCount(inView: 3) == 0, "it holds everything again")
+        #expect(unreachableReportCount(inView: 3) == 0, "the replica has caught up")
     }
 }

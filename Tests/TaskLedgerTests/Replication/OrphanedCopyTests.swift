@@ -58,7 +58,7 @@ import Testing
         }
         let statuses = (1...7).map { harness.status(Sample.task($0)) }
         #expect(statuses == [.pending, .scheduled, .failed, .completed, .failed, .cancelled, .expired])
-        #expect(harness.owner.task(Sample.task(3))?.failure?.type == "interrupted", "it may have started since")
+        #expect(harness.owner.task(Sample.task(3))?.failure?.type == "interrupted", "the task may have started since")
         #expect(harness.owner.task(Sample.task(4))?.result == .inline([7]))
         #expect(harness.owner.unfinishedCount == 2 && harness.owner.firstInvariantViolation() == nil)
     }
@@ -93,7 +93,7 @@ import Testing
                 [LedgerEntry(position: copy.last, event: .keysBound(moved))]
                     + tails.flatMap(\.self).filter { $0.event.task == record.id },
                 into: Sample.ledger, from: Self.origin, at: second.now, effects: &second.effects)
-            #expect(second.owner.unfinishedCount == 0, "\(record.id) is taken in twice")
+            #expect(second.owner.unfinishedCount == 0, "\(record.id) is adopted twice")
             // The ledger that adopted the task is lost too, so the task must be adopted again.
             second.owner.adopt(
                 tails.flatMap(\.self).filter { $0.event.task == record.id }, into: Sample.ledger,
@@ -144,7 +144,7 @@ import Testing
         bare.recordEvictions(upTo: later)
         harness.install(view: 20_002, term: 20_002, copy: bare)
         offerTail(to: harness)
-        #expect(harness.owner.unfinishedCount == 0, "it would run twice")
+        #expect(harness.owner.unfinishedCount == 0, "the task would run twice")
     }
 
     private static func keyedSpec(_ key: String) -> TaskSpec { KeyedSubmissionTests.makeSpec(key: key) }
@@ -229,10 +229,10 @@ import Testing
         for tail in Self.adoptionBatches(of: copy, tasks: 100) {
             harness.owner.adopt(tail, into: ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         }
-        #expect(harness.status(Sample.task(25)) == .pending && harness.status(Sample.task(5)) == nil, "nobody was told")
+        #expect(harness.status(Sample.task(25)) == .pending && harness.status(Sample.task(5)) == nil, "no client received an acknowledgment")
         let failure = try #require(harness.task(Sample.task(1))?.failure)
         #expect(failure.type == "replaced" && failure.message.contains("\(Sample.task(21))"))
-        #expect(harness.owner.task(Sample.task(2))?.result == .inline([7]), "it has ended, and somebody may ask how")
+        #expect(harness.owner.task(Sample.task(2))?.result == .inline([7]), "the task has finished, and a client may request its outcome")
         #expect(harness.status(Sample.task(3)) == .pending, "there is no other one")
         harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microseconds: 1)
         #expect(harness.status(Sample.task(11)) == .cancelled && harness.status(Sample.task(12)) == .cancelled)
@@ -304,7 +304,7 @@ import Testing
         while !orphan.isDone {
             items += orphan.nextItems(of: copy, tasks: 500, within: .unlimited, at: Sample.timestamp)
         }
-        #expect(items.map(\.events.count) == [119, 1], "the workflow with 118 ends, and one end by itself")
+        #expect(items.map(\.events.count) == [119, 1], "the workflow with its 118 outcomes, and one standalone outcome")
         #expect(items[0].events.reduce(0) { $0 + $1.cost } < Limits.frameBytes * 3 / 4)
         let harness = OwnerHarness()
         let tail = items[0].events.map { LedgerEntry(position: copy.last, event: $0) }
@@ -351,7 +351,7 @@ import Testing
         let copy = try #require(before.copy(of: Sample.ledger))
         let harness = OwnerHarness(slots: 8)
         let tails = Self.adoptionBatches(of: copy, tasks: 1)
-        #expect(tails.count == 1, "the delivery goes with its task")
+        #expect(tails.count == 1, "the callback delivery moves with its task")
         for tail in tails {
             harness.owner.adopt(
                 tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)

@@ -5,7 +5,7 @@ import ApusPrimitives
 /// Sample values and factory functions shared by the tests of this target.
 enum Sample {
     static func name(_ text: String) -> NodeName {
-        guard let name = NodeName(text) else { preconditionFailure("not a name: \(text)") }
+        guard let name = NodeName(text) else { preconditionFailure("invalid name: \(text)") }
         return name
     }
 

@@ -28,10 +28,10 @@ struct DetachedResultTests {
         #expect(harness.status(id.task) == .completed)
         #expect(harness.owner.inspector.detachedResults.map(\.id) == [id])
         #expect(harness.owner.inspector.detachedResults.first?.result == Self.makeDetachedResult())
-        #expect(harness.owner.inspector.outcomeSummary.cost < 2000, "ten megabytes are somewhere else")
+        #expect(harness.owner.inspector.outcomeSummary.cost < 2000, "the ten megabytes are stored outside the ledger")
         let outcome = try #require(harness.task(id.task)?.outcome)
         #expect(outcome.result == nil)
-        #expect(outcome.resultBytes == 10 << 20, "children know that they can ask for it")
+        #expect(outcome.resultBytes == 10 << 20, "dependents know that they can fetch the result")
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 
@@ -50,7 +50,7 @@ struct DetachedResultTests {
         harness.install(view: 2, term: 2, copy: copy)
         #expect(
             harness.owner.inspector.detachedResults.first?.result.holders == [Self.secondHolder, Self.thirdHolder],
-            "the next primary knows")
+            "the next primary knows the holders")
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 
@@ -68,17 +68,17 @@ struct DetachedResultTests {
         harness.owner.updateResultHolders(id, to: [Self.secondHolder, Self.thirdHolder])
         _ = try harness.submit(TaskOwnerTests.makeSpec())
         harness.commitPendingEntries()
-        #expect(!didChangeSinceLastCheck(), "nothing of a result was changed")
+        #expect(!didChangeSinceLastCheck(), "no result was changed")
 
         let deposed = harness.stepDown()
-        #expect(didChangeSinceLastCheck(), "it is somebody else's now")
+        #expect(didChangeSinceLastCheck(), "stepping down counts as a change")
         let copy = try #require(deposed)
         harness.install(view: 2, term: 2, copy: copy)
-        #expect(didChangeSinceLastCheck(), "it is back")
+        #expect(didChangeSinceLastCheck(), "becoming primary again counts as a change")
         harness.commitPendingEntries()
         #expect(!didChangeSinceLastCheck())
         harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
-        #expect(didChangeSinceLastCheck(), "it is forgotten")
+        #expect(didChangeSinceLastCheck(), "the result is evicted")
     }
 
     /// A holder may delete its file only after the change that releases it is committed. A new primary must also commit
@@ -100,7 +100,7 @@ struct DetachedResultTests {
         let copy = try #require(deposed)
         harness.install(view: 2, term: 2, copy: copy)
         #expect(
-            harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed, "what was inherited is not committed yet"
+            harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed, "the inherited entries are not committed yet"
         )
         harness.commitPendingEntries()
         #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .obsolete)

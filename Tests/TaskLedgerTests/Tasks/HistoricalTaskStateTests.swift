@@ -107,7 +107,7 @@ import Testing
                 if expected.run == record.run { #expect(state.attempt == expected.attempt) }
                 #expect(state.priority == expected.priority)
             case .notRetained(let since): #expect(since > time)
-            case .notAccepted: Issue.record("it was accepted first of all")
+            case .notAccepted: Issue.record("the first event must be the acceptance")
             }
         }
         #expect(foundCount > 30 && foundCount < past.count)

@@ -132,7 +132,7 @@ import Testing
         #expect(state.leased.isEmpty)
         #expect(state.usage.unfinishedCount == 1)
         state.apply(.evicted(Sample.task(2)))
-        #expect(state[Sample.task(2)] != nil, "an open task is not forgotten")
+        #expect(state[Sample.task(2)] != nil, "an unfinished task is not evicted")
         state.apply(.evicted(Sample.task(1)))
         state.apply(.expired(Sample.task(2), at: Sample.timestamp))
         state.apply(.evicted(Sample.task(2)))

@@ -169,7 +169,7 @@ import Testing
         harness.owner.handleLeaseVerification(
             confirmed: [], notHeld: [attempt], at: harness.now, timestamp: Sample.timestamp)
         #expect(harness.status(Sample.task(1)) == .pending)
-        #expect(harness.owner.task(Sample.task(1))?.interruptions == 0, "nobody is blamed for what never came")
+        #expect(harness.owner.task(Sample.task(1))?.interruptions == 0, "a task that never arrived is not blamed")
         #expect(harness.owner.firstInvariantViolation() == nil)
         #expect(harness.runTurn().starts.allSatisfy { $0.token.term == Term(2) })
     }
@@ -217,8 +217,8 @@ import Testing
             #expect(harness.status(id) == nil)
         }
         harness.adopt(tail)
-        #expect(harness.status(Sample.task(2)) == nil, "its entry is in this history: it was forgotten")
-        #expect(harness.status(Sample.task(50)) == nil, "it was adopted before")
+        #expect(harness.status(Sample.task(2)) == nil, "the task's entry is in this log, so the task was evicted")
+        #expect(harness.status(Sample.task(50)) == nil, "the task was adopted earlier")
     }
 
     /// Outcomes stay available after their original owner has left, until their `result_ttl` expires or newer ledgers
@@ -245,7 +245,7 @@ import Testing
         }
         isDrained = harness.isDrained()
         #expect(isDrained && harness.status(id) == nil)
-        #expect(harness.owner.inspector.outcomeSummary.evictedEarly == 0, "the registry has it")
+        #expect(harness.owner.inspector.outcomeSummary.evictedEarly == 0, "the registry has the outcome")
     }
 
     @Test func inheritedLedgerIsDrainedWhenAllOutcomesAreStored() {

@@ -78,7 +78,7 @@ import Testing
             status = .failed
         }
         #expect(harness.status(id) == status)
-        #expect(Self.deliveries(harness).isEmpty, "nothing before the end is committed")
+        #expect(Self.deliveries(harness).isEmpty, "no callback is sent before the outcome is committed")
         harness.commitPendingEntries()
         let starts = Self.runTurn(harness)
         let delivery = try #require(Self.deliveries(harness).first)
@@ -143,9 +143,9 @@ import Testing
         #expect(Self.deliveries(harness).isEmpty)
         harness.fireDueTimers()
         harness.reportOutcome(try #require(harness.runTurn().starts.first).attempt, .failed(Sample.failure))
-        #expect(harness.applyChange(.retry, for: id) == .unsettled, "its end is not committed")
+        #expect(harness.applyChange(.retry, for: id) == .unsettled, "the outcome is not committed")
         harness.commitPendingEntries()
-        #expect(harness.applyChange(.retry, for: id) == .unsettled, "nobody is told yet")
+        #expect(harness.applyChange(.retry, for: id) == .unsettled, "no callback is sent yet")
         let first = try #require(Self.runTurn(harness).first)
         harness.reportOutcome(first.attempt, .completed([0x31]))
         #expect(harness.applyChange(.retry, for: id) == .done)
@@ -217,7 +217,7 @@ import Testing
         harness.reportOutcome(try #require(harness.runTurn().starts.first).attempt, .completed([0x31]))
         harness.commitPendingEntries()
         harness.install(view: 3, backups: [Sample.replica("b")])
-        #expect(Self.runTurn(harness).isEmpty, "the backup has not acknowledged")
+        #expect(Self.runTurn(harness).isEmpty, "the backup replica has not acknowledged")
         #expect(Self.deliveries(harness).first?.status == .processing)
         harness.install(view: 4)
         #expect(harness.runTurn().starts.map(\.spec.type) == [TaskSpec.deliveryType])
@@ -236,7 +236,7 @@ import Testing
         Self.runTurn(harness)
         harness.owner.evictExpiredOutcomes(wallClock: late)
         #expect(harness.owner.task(id) == nil)
-        #expect(Self.deliveries(harness).count == 1, "what it tells goes with it")
+        #expect(Self.deliveries(harness).count == 1, "the callback carries the outcome that it reports")
     }
 
     @Test func workflowCreatesOneDeliveryWhenItCompletes() throws {
@@ -266,7 +266,7 @@ import Testing
         let created = TaskID(after: id, run: 1, endedAt: at)
         #expect(created == TaskID(after: id, run: 1, endedAt: at))
         #expect(created.createdAt == at && created.ledgerTag == id.ledgerTag)
-        #expect(created.high >> 12 & 0xF == 7 && created.low >> 62 == 2, "a UUID of version 7")
+        #expect(created.high >> 12 & 0xF == 7 && created.low >> 62 == 2, "a version 7 UUID")
         #expect(created != TaskID(after: id, run: 2, endedAt: at))
         #expect(created != TaskID(after: TaskID(high: id.high, low: id.low + 1), run: 1, endedAt: at))
         #expect(TaskID(after: id, run: 1, endedAt: Timestamp(milliseconds: -5)).createdAt.milliseconds == 0)

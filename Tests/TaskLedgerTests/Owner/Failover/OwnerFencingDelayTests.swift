@@ -106,7 +106,7 @@ import Testing
             harness.stepDown()
             #expect(harness.owner.uncommittedOutcomes.isEmpty)
             let unconfirmed = harness.effects.count { if case .unconfirmed = $0 { true } else { false } }
-            #expect(unconfirmed == 2, "it is somebody else's to tell now")
+            #expect(unconfirmed == 2, "the new primary now reports the outcomes")
             return
         }
 
@@ -175,7 +175,7 @@ import Testing
         harness.owner.shortenFencingDelays({ _ in now + .milliseconds(100) }, at: now)
         #expect(harness.owner.fencedUntil(Sample.ledger) == now + .milliseconds(100))
         harness.owner.shortenFencingDelays({ _ in now + .seconds(9) }, at: now)
-        #expect(harness.owner.fencedUntil(Sample.ledger) == now + .milliseconds(100), "a rest is not made longer")
+        #expect(harness.owner.fencedUntil(Sample.ledger) == now + .milliseconds(100), "a fencing delay is not extended")
         harness.owner.shortenFencingDelays({ _ in nil }, at: now)
         #expect(harness.runTurn().starts.count == 4)
     }
@@ -227,7 +227,7 @@ import Testing
         #expect(harness.owner.fencedTaskCount == granted.count)
         #expect(harness.owner.nextTimerDeadline == until)
         let more = try harness.submit(TaskOwnerTests.makeSpec())
-        #expect(harness.runTurn().starts.map(\.id) == more, "other tasks of the ledger go on")
+        #expect(harness.runTurn().starts.map(\.id) == more, "other tasks of the ledger continue")
         harness.now = until
         harness.fireDueTimers()
         let started = Set(harness.runTurn().starts.map(\.id))
@@ -267,7 +267,7 @@ import Testing
         #expect(harness.owner.firstInvariantViolation() == nil)
         harness.commitPendingEntries()
         if hasEnded { #expect(harness.applyChange(.retry, for: held) == .done) }
-        #expect(harness.runTurn().starts.map(\.id) == [free], "only what somebody else may begin waits")
+        #expect(harness.runTurn().starts.map(\.id) == [free], "only tasks that another node may start are delayed")
         #expect(harness.owner.nextTimerDeadline == until)
         harness.now = until
         harness.fireDueTimers()
@@ -286,7 +286,7 @@ import Testing
         _ = harness.runTurn()
         harness.now += .milliseconds(1500)
         harness.fireDueTimers()
-        #expect(harness.status(id) == .processing, "what has been given away does not expire")
+        #expect(harness.status(id) == .processing, "a leased task does not expire")
         let until = harness.now + Self.fencingDelay
         harness.install(view: 2, members: [Sample.me], leasesFencedUntil: until)
         #expect(harness.status(id) == .pending)
@@ -337,10 +337,10 @@ import Testing
             ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, copies: { _ in copy },
             into: &harness.effects)
         harness.owner.continueRecoveryScan(at: harness.now)
-        #expect(harness.owner.fencedTaskCount == Limits.tasksPerStep, "no step goes through more")
+        #expect(harness.owner.fencedTaskCount == Limits.tasksPerStep, "no step visits more tasks")
         harness.finishRecoveryScan()
         #expect(harness.owner.fencedTaskCount == 20_000)
-        #expect(harness.owner.scheduler.ready.head == nil, "nothing of it has a turn")
+        #expect(harness.owner.scheduler.ready.head == nil, "none of these tasks is scheduled")
         harness.now += Self.fencingDelay
         harness.fireDueTimers()
         #expect(harness.owner.readyCount == 20_000)

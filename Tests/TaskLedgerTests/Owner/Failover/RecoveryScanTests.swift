@@ -52,7 +52,7 @@ import Testing
         #expect(harness.owner.readyCount == 8)
         harness.commitPendingEntries()
         let ended = harness.effects.compactMap { if case .ended(let record) = $0 { record.id } else { nil } }
-        #expect(ended.sorted() == [3, 7].map(Sample.task), "each is told once")
+        #expect(ended.sorted() == [3, 7].map(Sample.task), "each task is reported once")
         #expect(harness.owner.unwrittenCount == 2)
     }
 
@@ -137,7 +137,7 @@ import Testing
         harness.adopt(tail)
         #expect(harness.owner.isRecovering && harness.status(ids[1]) == .pending)
         let isAdopted = harness.adoptAndCommit(tail)
-        #expect(!isAdopted, "who offers it tries again")
+        #expect(!isAdopted, "the offering node retries")
         harness.finishRecoveryScan()
         harness.owner.performMaintenance(
             candidates: [], copies: 1, at: harness.now, isLinked: { _ in true }, into: &harness.effects)

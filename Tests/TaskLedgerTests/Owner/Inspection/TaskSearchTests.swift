@@ -195,7 +195,7 @@ import Testing
         #expect(groups.reduce(0) { $0 + $1.count } == count)
         var both = Self.groupDeadLetters(harness)
         both.add(Self.groupDeadLetters(harness))
-        #expect(both.groups.count == groups.count, "of two nodes")
+        #expect(both.groups.count == groups.count, "from two nodes")
         #expect(both.searched == 2 * count)
     }
 }

@@ -52,7 +52,7 @@ import Testing
         #expect(harness.node.owner.firstInvariantViolation() == nil)
         try Self.finishWorkflow(harness, last)
         for _ in 0..<5 { _ = harness.node.isDrained() }
-        #expect(harness.node.owner.ledgers[0].primary.state.tasks.isEmpty, "they go when the workflow is stored")
+        #expect(harness.node.owner.ledgers[0].primary.state.tasks.isEmpty, "the tasks are evicted once the workflow is stored")
         #expect(harness.node.owner.ledgers[0].retention.retainedSteps.isEmpty)
     }
 
@@ -86,11 +86,11 @@ import Testing
         harness.commitPendingEntries()
         if hasRegistry {
             _ = harness.isDrained()
-            #expect(harness.owner.fileUsage.bytes == 50 << 20, "nobody else has them yet")
+            #expect(harness.owner.fileUsage.bytes == 50 << 20, "the outcomes are not stored elsewhere yet")
             for id in [small] + large { harness.markOutcomeStored(id) }
         }
         #expect(large.map(harness.status) == [nil, nil, .completed, .completed, .completed])
-        #expect(harness.status(small) == .completed, "it takes no room there")
+        #expect(harness.status(small) == .completed, "the large outcomes do not evict the small one")
         #expect(harness.owner.fileUsage == TaskOwner.FileQuota(count: 3, bytes: 30 << 20))
         #expect(harness.owner.inspector.outcomeSummary.evictedEarly == (hasRegistry ? 0 : 2))
         harness.owner.fileQuota.count = 1

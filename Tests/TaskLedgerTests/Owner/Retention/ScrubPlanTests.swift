@@ -14,7 +14,7 @@ import Testing
         let all = (1...3).map(Self.resultID)
         var plan = ScrubPlan(every: .seconds(240), at: .zero)
         #expect(
-            plan.nextResult(at: Self.instant(seconds: 9)) { all } == nil, "a node that starts has other things to do")
+            plan.nextResult(at: Self.instant(seconds: 9)) { all } == nil, "a starting node does not scrub")
         var seen: [ResultID] = []
         while let id = plan.nextResult(at: Self.instant(seconds: 10), among: { all }) { seen.append(id) }
         #expect(seen == all)
@@ -29,7 +29,7 @@ import Testing
         #expect(plan.nextResult(at: Self.instant(seconds: 255)) { [] } == all[1])
         #expect(plan.nextResult(at: Self.instant(seconds: 600)) { [] } == all[2])
         #expect(
-            plan.nextResult(at: Self.instant(seconds: 600)) { all } == all[0], "the next one is due, and begins at once"
+            plan.nextResult(at: Self.instant(seconds: 600)) { all } == all[0], "the next scrub is due and starts immediately"
         )
     }
 
@@ -43,7 +43,7 @@ import Testing
         #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[0])
         plan.markSuspect(all[1])
         #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1])
-        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1], "its turn in the pass stays")
+        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1], "the result keeps its position in the pass")
         #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == nil)
     }
 

@@ -33,13 +33,13 @@ import Testing
     @Test func retryAfterIsDerivedFromTheDrainRate() throws {
         let harness = OwnerHarness(slots: 1, maxQueued: 3, hasRegistry: false)
         let spec = TaskOwnerTests.makeSpec()
-        #expect(harness.owner.retryAfter([spec]) == 1, "there is room")
+        #expect(harness.owner.retryAfter([spec]) == 1, "there is capacity")
         _ = try harness.submit(spec, spec, spec)
         #expect(harness.owner.retryAfter([spec]) == 1, "nothing is known yet")
         harness.owner.sampleDrainRate(at: harness.now)
         harness.now = harness.now + .seconds(8)
         harness.owner.sampleDrainRate(at: harness.now)
-        #expect(harness.owner.retryAfter([spec]) == Limits.retryAfterSeconds, "nothing ends")
+        #expect(harness.owner.retryAfter([spec]) == Limits.retryAfterSeconds, "no task finishes")
         harness.now = harness.now + .seconds(8)
         // Two tasks finish within the 16 seconds that the window covers.
         for _ in 0..<2 {

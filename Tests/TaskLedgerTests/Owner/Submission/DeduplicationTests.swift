@@ -85,7 +85,7 @@ import Testing
         let decision = try home.submit(
             String(repeating: "7", count: Limits.payloadBytes - 4 + beyond), unique, delay: 1000)
         #expect(decision == (beyond == 0 ? .coalesced(first) : .accepted(second)))
-        #expect(home.runReadyTasks().count == beyond, "a full one starts")
+        #expect(home.runReadyTasks().count == beyond, "a task whose payload is full starts at once")
         #expect(home.runReadyTasks(after: 1000).map(\.utf8.count) == [Limits.payloadBytes - beyond])
     }
 

@@ -211,7 +211,7 @@ import Testing
         other.owner.setQueueRules(["default": QueueRules(maxLength: 2)])
         #expect(try submit(other, 10) == [.queueFull(Sample.task(10))])
         #expect(other.owner.unfinishedCount == 0)
-        #expect(try submit(harness, 50) == [.repeated(Sample.task(10))], "what is known needs no room")
+        #expect(try submit(harness, 50) == [.repeated(Sample.task(10))], "a known key needs no capacity")
     }
 
     /// A full node still responds to known keys, but rejects new tasks.

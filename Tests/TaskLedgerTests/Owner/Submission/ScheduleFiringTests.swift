@@ -34,7 +34,7 @@ import Testing
         #expect(later.homeShard == Self.spec.task(of: Self.makeFiring(2), delay: 0).homeShard)
         var expiring = Self.spec
         expiring.expiry = 1000
-        #expect(expiring.task(of: firing, delay: 500).expiry == 1500, "it has all of its time")
+        #expect(expiring.task(of: firing, delay: 500).expiry == 1500, "the delay does not shorten the expiry")
     }
 
     @Test func eachFiringTimeAndVersionCreatesOneTask() throws {
@@ -57,7 +57,7 @@ import Testing
         _ = try Self.fire(harness, Self.makeFiring(7, version: 4), 3)
         #expect(lastFiringSecond(3) == 9 && lastFiringSecond(4) == 7)
         _ = try Self.fire(harness, Self.makeFiring(6), 4)
-        #expect(lastFiringSecond(3) == 9, "an earlier one moves nothing")
+        #expect(lastFiringSecond(3) == 9, "an earlier time changes nothing")
         // The firing marker still records the time long after the firing's idempotency key has expired.
         harness.now += .seconds(86_400)
         for second in 0..<UInt64(5) {
