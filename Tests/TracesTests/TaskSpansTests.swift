@@ -10,7 +10,7 @@ import Testing
     private static let owner = name("node-1")
 
     static func name(_ text: String) -> NodeName {
-        guard let name = NodeName(text) else { preconditionFailure("\(text) is no name") }
+        guard let name = NodeName(text) else { preconditionFailure("invalid name: \(text)") }
         return name
     }
 
@@ -138,7 +138,7 @@ import Testing
         #expect(first.parent == nil)
         #expect((first.trace.high, first.trace.low) == (record.id.high, record.id.low))
         #expect(Self.spans(of: record, ratio: 0).isEmpty)
-        #expect(!Self.spans(of: Self.task(), ratio: 0).isEmpty, "another one has decided")
+        #expect(!Self.spans(of: Self.task(), ratio: 0).isEmpty, "the trace parent's sampling decision applies")
         let some = (1...1000).count { !Self.spans(of: Self.task(UInt64($0), context: nil), ratio: 0.25).isEmpty }
         #expect((200...300).contains(some), "\(some)")
     }
