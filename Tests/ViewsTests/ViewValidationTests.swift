@@ -11,35 +11,35 @@ import Testing
     }
 
     static let malformed: [Case] = [
-        Case(title: "no number") { $0.number = 0 },
+        Case(title: "view number 0") { $0.number = 0 },
         Case(title: "members out of order") { $0.members.swapAt(0, 1) },
-        Case(title: "a member twice") { $0.members.append(member("d", generation: 2)) },
+        Case(title: "duplicate member") { $0.members.append(member("d", generation: 2)) },
         Case(title: "no voters") { $0.voters = [] },
-        Case(title: "a mark of the tie-breaker for three voters") { $0.tieMarker = 1 },
+        Case(title: "tiebreaker mark with three voters") { $0.tieMarker = 1 },
         Case(title: "exits out of order") { $0.exits = [member("z").id, member("y").id] },
-        Case(title: "an exit twice") { $0.exits = [member("z").id, member("z").id] },
-        Case(title: "a member's exit") { $0.exits = [member("a").id] },
+        Case(title: "duplicate exit") { $0.exits = [member("z").id, member("z").id] },
+        Case(title: "exit of a current member") { $0.exits = [member("a").id] },
         Case(title: "voters out of order") { $0.voters.swapAt(0, 1) },
-        Case(title: "voter with another disk") { $0.voters[0].store = StoreID(1) },
-        Case(title: "voter that is no member") { $0.voters[2] = member("z").voter },
+        Case(title: "voter with a different disk") { $0.voters[0].store = StoreID(1) },
+        Case(title: "voter that is not a member") { $0.voters[2] = member("z").voter },
         Case(title: "nine voters") { view in
             view.members = "abcdefghi".map { member(String($0)) }
             view.voters = view.members.map(\.voter)
         },
-        Case(title: "ledger twice") { $0.ledgers[1].id = LedgerID(1) },
+        Case(title: "duplicate ledger") { $0.ledgers[1].id = LedgerID(1) },
         Case(title: "ledger 0") { $0.ledgers[0].id = LedgerID(0) },
-        Case(title: "next ledger is taken") { $0.nextLedger = LedgerID(2) },
+        Case(title: "next ledger ID is in use") { $0.nextLedger = LedgerID(2) },
         Case(title: "term 0") { $0.ledgers[0].term = Term(0) },
-        Case(title: "primary is its backup") { $0.ledgers[0].backups = [member("a").replica] },
+        Case(title: "primary is its own backup") { $0.ledgers[0].backups = [member("a").replica] },
         Case(title: "backups out of order") { $0.ledgers[0].backups = ["c", "b"].map { member($0).replica } },
         Case(title: "too many backups") { $0.ledgers[0].backups = "bcdefghi".map { member(String($0)).replica } },
-        Case(title: "a shard too few") { $0.shards.removeLast() },
+        Case(title: "one shard missing") { $0.shards.removeLast() },
         Case(title: "shard of an unlisted ledger") { $0.shards[255] = LedgerID(9) },
-        Case(title: "shard of no ledger while there are some") { $0.shards[0] = LedgerID(0) },
+        Case(title: "unassigned shard although ledgers exist") { $0.shards[0] = LedgerID(0) },
         Case(title: "shard without any ledger") { $0.ledgers = [] },
-        Case(title: "no copies") { $0.settings.copies = 0 },
-        Case(title: "six copies") { $0.settings.copies = 6 },
-        Case(title: "too many losses") {
+        Case(title: "zero replicas") { $0.settings.copies = 0 },
+        Case(title: "six replicas") { $0.settings.copies = 6 },
+        Case(title: "too many lost ledgers") {
             $0.losses = (0..<17).map { LedgerLoss(ledger: LedgerID($0), primary: name("z"), view: 1) }
         },
         Case(title: "too many ledgers") { view in
@@ -68,9 +68,9 @@ import Testing
 
     static let illegal: [Case] = [
         Case(title: "a number is skipped") { $0.number += 1 },
-        Case(title: "another cluster") { $0.cluster = ClusterID(high: 0, low: 0) },
-        Case(title: "the term falls") { $0.ledgers[0].term = Term(2) },
-        Case(title: "another primary in the term") {
+        Case(title: "different cluster") { $0.cluster = ClusterID(high: 0, low: 0) },
+        Case(title: "the term decreases") { $0.ledgers[0].term = Term(2) },
+        Case(title: "different primary in the same term") {
             $0.ledgers[0].primary = member("b").replica
             $0.ledgers[0].backups = []
         },
@@ -78,20 +78,20 @@ import Testing
             $0.ledgers[0].primary = member("c").replica
             $0.ledgers[0].term = Term(4)
         },
-        Case(title: "a takeover lists a learner") {
+        Case(title: "a failover lists a learner") {
             $0.ledgers[0].term = Term(4)
             $0.ledgers[0].backups.append(member("c").replica)
         },
-        Case(title: "a store that was wiped takes over") {
+        Case(title: "a wiped store takes over") {
             $0.ledgers[0].primary.store = StoreID(1)
             $0.ledgers[0].term = Term(4)
         },
         Case(title: "a restarted primary resumes its term") { $0.members[0].id = member("a", generation: 2).id },
-        Case(title: "another founder") { $0.ledgers[0].founder = member("c").replica },
-        Case(title: "the exit of one that was no member") { $0.exits = [member("z").id] },
-        Case(title: "the exit of another generation") { $0.exits = [member("d", generation: 2).id] },
-        Case(title: "a number is used again") { $0.ledgers.insert(ledger(2, "c"), at: 1) },
-        Case(title: "the next ledger falls") {
+        Case(title: "different founder") { $0.ledgers[0].founder = member("c").replica },
+        Case(title: "exit of a non-member") { $0.exits = [member("z").id] },
+        Case(title: "exit of a different generation") { $0.exits = [member("d", generation: 2).id] },
+        Case(title: "a ledger ID is reused") { $0.ledgers.insert(ledger(2, "c"), at: 1) },
+        Case(title: "the next ledger ID decreases") {
             $0.ledgers.removeLast()
             $0.shards = Array(repeating: LedgerID(1), count: Limits.keyShards)
             $0.nextLedger = LedgerID(3)

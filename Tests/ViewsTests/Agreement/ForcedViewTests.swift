@@ -29,7 +29,7 @@ import Testing
             #expect(ViewPlanner.mayForce(after: Self.view, observed) == mayForce, "case \(index)")
         }
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a")])
-        #expect(!ViewPlanner.mayForce(after: two, observations(alive: "a", Self.goneNode("b"))), "two have other rules")
+        #expect(!ViewPlanner.mayForce(after: two, observations(alive: "a", Self.goneNode("b"))), "two voters follow different rules")
     }
 
     @Test func forcedViewKeepsLedgersWhoseReplicasMayReturn() throws {
@@ -126,7 +126,7 @@ import Testing
         #expect(ViewPlanner.next(after: next, observed) == nil)
         let unproven = observations(alive: "ab", Self.goneNode("c", proven: false))
         #expect(try #require(ViewPlanner.next(after: Self.view, unproven)).exits.isEmpty)
-        #expect(ViewPlanner.next(after: next, unproven) == nil, "what was noted stays")
+        #expect(ViewPlanner.next(after: next, unproven) == nil, "the recorded exit is kept")
         // The exit of another generation proves nothing about the listed member.
         var other = observedNode(member("c", generation: 2), .gone)
         other.isExitProven = true
@@ -142,7 +142,7 @@ import Testing
         let marked = try #require(ViewPlanner.next(after: two, observed))
         #expect(marked.tieMarker == 7)
         observed.tieMarker = 8
-        #expect(ViewPlanner.next(after: marked, observed) == nil, "the one that is there is good enough")
+        #expect(ViewPlanner.next(after: marked, observed) == nil, "the existing marker is sufficient")
         observed.isTieMarkerLost = true
         #expect(try #require(ViewPlanner.next(after: marked, observed)).tieMarker == 8)
         observed.tieMarker = nil
@@ -151,7 +151,7 @@ import Testing
         #expect(ViewPlanner.next(after: bare, observed) == nil)
         observed = observations(alive: "abc")
         observed.tieMarker = 8
-        #expect(try #require(ViewPlanner.next(after: marked, observed)).tieMarker == nil, "three need none")
+        #expect(try #require(ViewPlanner.next(after: marked, observed)).tieMarker == nil, "three voters need no tiebreaker")
         for view in [marked, bare] { try view.validate() }
     }
 

@@ -35,7 +35,7 @@ import Testing
         #expect(try harness.completeFirstQuery(effects, "mark") == [.changed])
         let mark = try #require(harness.tieBreaker.availableMarker(at: harness.now))
         let checks = harness.handle(.installed(Self.viewWithMarker(mark: mark), isVoter: true))
-        #expect(checks.queries.map(\.name) == [name("mark"), name("missing")], "another one, and a look at this")
+        #expect(checks.queries.map(\.name) == [name("mark"), name("missing")], "writes a new marker, and checks the installed one")
         for query in checks.queries { #expect(try harness.handle(.queryCompleted(query, name("mark"))).count <= 1) }
         #expect(!harness.tieBreaker.isMarkerLost)
         return (harness, mark)
@@ -48,7 +48,7 @@ import Testing
         let first = harness.handle(.connected(isFresh: false))
         let query = try #require(first.queries.first)
         #expect(query.key >= 1 << 63 && query.name == name("mark"))
-        #expect(harness.handle(.tick).isEmpty, "one at a time")
+        #expect(harness.handle(.tick).isEmpty, "one request at a time")
         // A failed write may have taken effect or may still do so. The retry therefore uses a new random marker.
         #expect(harness.handle(.queryCompleted(query, nil)).isEmpty)
         harness.now = try #require(harness.tieBreaker.nextDeadline)
@@ -72,7 +72,7 @@ import Testing
         let claim = harness.handle(.claim(number: 6, marker: mark))
         let query = try #require(claim.queries.first)
         #expect(query.key == 6 && query.name == name("a") && query.ttl == Limits.claimTTL)
-        #expect(harness.handle(.claim(number: 6, marker: mark)).isEmpty, "it is being asked")
+        #expect(harness.handle(.claim(number: 6, marker: mark)).isEmpty, "a request is in flight")
         let check = harness.handle(.queryCompleted(query, name("a")))
         #expect(check.queries.map(\.key) == [mark] && check.queries.map(\.name) == [name("missing")])
         #expect(try harness.completeFirstQuery(check, "mark") == [.granted(number: 6)])
@@ -91,7 +91,7 @@ import Testing
         let check = try harness.completeFirstQuery(harness.handle(.claim(number: 6, marker: mark)), "a")
         #expect(try harness.completeFirstQuery(check, "missing") == [.changed])
         #expect(harness.tieBreaker.isMarkerLost)
-        #expect(harness.handle(.claim(number: 6, marker: mark)).isEmpty, "it would not count")
+        #expect(harness.handle(.claim(number: 6, marker: mark)).isEmpty, "the claim would not count")
     }
 
     /// A marker check sent before the claim cannot detect a flush between the check and the claim.
@@ -101,7 +101,7 @@ import Testing
         let early = try #require(harness.handle(.tick).queries.first)
         let check = try harness.completeFirstQuery(harness.handle(.claim(number: 6, marker: mark)), "a")
         #expect(harness.handle(.queryCompleted(early, name("mark"))).isEmpty)
-        #expect(try harness.completeFirstQuery(check, nil).isEmpty, "nobody knows")
+        #expect(try harness.completeFirstQuery(check, nil).isEmpty, "the outcome is unknown")
         #expect(!harness.tieBreaker.isMarkerLost)
     }
 
@@ -124,7 +124,7 @@ import Testing
         let check = try harness.completeFirstQuery(harness.handle(.claim(number: 6, marker: mark)), "a")
         let fresh = harness.handle(.connected(isFresh: true))
         #expect(fresh.contains(.changed) && harness.tieBreaker.isMarkerLost)
-        #expect(harness.tieBreaker.availableMarker(at: harness.now) == nil, "what was written is gone")
+        #expect(harness.tieBreaker.availableMarker(at: harness.now) == nil, "the written claim is gone")
         #expect(try harness.completeFirstQuery(check, "mark").isEmpty)
         #expect(try harness.completeFirstQuery(fresh, "mark") == [.changed])
         #expect(harness.tieBreaker.availableMarker(at: harness.now) != nil)

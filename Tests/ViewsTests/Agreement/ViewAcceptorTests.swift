@@ -139,7 +139,7 @@ enum Example {
     static let cases: [Case] = [
         Case(title: "first prepare", body: .prepare(two), expectedSummary: "b:promise 2.b", promised: two),
         Case(
-            title: "prepare again", record: Example.record(promised: two), body: .prepare(two),
+            title: "repeated prepare", record: Example.record(promised: two), body: .prepare(two),
             expectedSummary: "b:promise 2.b",
             promised: two),
         Case(
@@ -152,7 +152,7 @@ enum Example {
             title: "prepare after accepting", record: Example.record(promised: two, accepted: (two, Example.next)),
             from: "c", body: .prepare(three), expectedSummary: "c:promise 3.c(2.b)", promised: three, accepted: two),
         Case(
-            title: "propose unprepared", body: .propose(two, Example.next), expectedSummary: "b:accepted 2.b",
+            title: "propose without prepare", body: .propose(two, Example.next), expectedSummary: "b:accepted 2.b",
             promised: two,
             accepted: two),
         Case(
@@ -162,45 +162,45 @@ enum Example {
             title: "lower propose", record: Example.record(promised: three), body: .propose(two, Example.next),
             expectedSummary: "b:refuse 2.b<3.c", promised: three),
         Case(
-            title: "propose again", record: Example.record(promised: two, accepted: (two, Example.next)),
+            title: "repeated propose", record: Example.record(promised: two, accepted: (two, Example.next)),
             body: .propose(two, Example.next), expectedSummary: "b:accepted 2.b", promised: two, accepted: two),
         Case(
-            title: "another proposal in one ballot",
+            title: "second proposal in the same ballot",
             record: Example.record(promised: two, accepted: (two, Example.next)),
             body: .propose(two, Example.other), expectedSummary: "b two proposals", promised: two, accepted: two),
         Case(
-            title: "higher propose replaces", record: Example.record(promised: two, accepted: (two, Example.next)),
+            title: "higher propose replaces the accepted one", record: Example.record(promised: two, accepted: (two, Example.next)),
             from: "c", body: .propose(three, Example.other), expectedSummary: "c:accepted 3.c", promised: three,
             accepted: three),
         Case(
-            title: "proposal that may not follow",
+            title: "proposal that is not a legal successor",
             body: .propose(
                 two,
                 Example.viewFollowing(Example.view) {
                     $0.ledgers[0].primary = member("b").replica; $0.ledgers[0].backups = []
                 }),
             expectedSummary: "b invalid"),
-        Case(title: "prepare in another's name", body: .prepare(three), expectedSummary: ""),
-        Case(title: "propose in another's name", body: .propose(three, Example.next), expectedSummary: ""),
-        Case(title: "prepare of a wiped voter", disk: 1, body: .prepare(two), expectedSummary: ""),
-        Case(title: "propose of a wiped voter", disk: 1, body: .propose(two, Example.next), expectedSummary: ""),
+        Case(title: "prepare with another node's ballot", body: .prepare(three), expectedSummary: ""),
+        Case(title: "propose with another node's ballot", body: .propose(three, Example.next), expectedSummary: ""),
+        Case(title: "prepare from a wiped voter", disk: 1, body: .prepare(two), expectedSummary: ""),
+        Case(title: "propose from a wiped voter", disk: 1, body: .propose(two, Example.next), expectedSummary: ""),
         Case(
-            title: "prepare of a member that does not vote", from: "d", body: .prepare(ballot(1, "d")),
+            title: "prepare from a non-voting member", from: "d", body: .prepare(ballot(1, "d")),
             expectedSummary: ""),
-        Case(title: "prepare for the own view", number: 5, body: .prepare(two), expectedSummary: "b:decided 5"),
+        Case(title: "prepare for the current view", number: 5, body: .prepare(two), expectedSummary: "b:decided 5"),
         Case(
             title: "propose for an older view", number: 3, body: .propose(two, Example.next),
             expectedSummary: "b:decided 5"),
         Case(title: "prepare for a later view", number: 8, body: .prepare(two), expectedSummary: "b:want 5"),
         Case(title: "late promise", number: 5, body: .promise(one, accepted: nil), expectedSummary: ""),
         Case(title: "late acceptance", number: 5, body: .accepted(one), expectedSummary: ""),
-        Case(title: "promise to nobody", body: .promise(one, accepted: nil), expectedSummary: ""),
-        Case(title: "acceptance of nothing", body: .accepted(one), expectedSummary: ""),
-        Case(title: "refusal of nothing", body: .reject(one, promised: two), expectedSummary: ""),
-        Case(title: "want of an older view", number: 4, body: .wantView, expectedSummary: "b:decided 5"),
-        Case(title: "want of what there is", number: 5, body: .wantView, expectedSummary: "b:current 5"),
-        Case(title: "want of more than there is", number: 6, body: .wantView, expectedSummary: "b:current 5"),
-        Case(title: "decided: the own view", number: 5, body: .decided(Example.view), expectedSummary: ""),
+        Case(title: "promise without a pending prepare", body: .promise(one, accepted: nil), expectedSummary: ""),
+        Case(title: "acceptance without a pending proposal", body: .accepted(one), expectedSummary: ""),
+        Case(title: "rejection without a pending proposal", body: .reject(one, promised: two), expectedSummary: ""),
+        Case(title: "request for an older view", number: 4, body: .wantView, expectedSummary: "b:decided 5"),
+        Case(title: "request for the current view", number: 5, body: .wantView, expectedSummary: "b:current 5"),
+        Case(title: "request for a future view", number: 6, body: .wantView, expectedSummary: "b:current 5"),
+        Case(title: "decision of the current view", number: 5, body: .decided(Example.view), expectedSummary: ""),
     ]
 
     @Test(arguments: cases) func acceptorSendsTheExpectedReplyInEachState(example: Case) {

@@ -77,7 +77,7 @@ import Testing
         #expect(harness.handleAndPersist(.tick).summary.contains("claim 6"))
         harness.handle(.peers([Self.makePeer("b", alive: true)]))
         harness.now = start + .seconds(2)
-        #expect(!harness.handleAndPersist(.tick).summary.contains("claim"), "there is somebody to decide with")
+        #expect(!harness.handleAndPersist(.tick).summary.contains("claim"), "another voter is available")
     }
 
     @Test func claimRequiresTwoVotersADeadPeerAMarkerAndADesiredView() {
@@ -86,7 +86,7 @@ import Testing
         alive.handle(.peers([Self.makePeer("b", alive: true)]))
         #expect(!alive.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("claim"))
         var content = makeHarness(view)
-        #expect(!content.handle(.peers([Self.makePeer("b")])).summary.contains("claim"), "no wish")
+        #expect(!content.handle(.peers([Self.makePeer("b")])).summary.contains("claim"), "no change is requested")
         var unmarked = makeHarness(Self.viewOfVoters("ab"))
         unmarked.handle(.peers([Self.makePeer("b")]))
         #expect(!unmarked.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("claim"))
@@ -151,7 +151,7 @@ import Testing
         var harness = makeHarness(view)
         harness.handle(.peers([Self.makePeer("b", proven: true)]))
         #expect(!harness.handleAndPersist(.desired(Self.viewRemoving("b", view))).summary.contains("install"))
-        #expect(!harness.machine.mayDecideAlone, "the other one may have claimed the number before it died")
+        #expect(!harness.machine.mayDecideAlone, "the other voter may have claimed the number before it died")
     }
 
     // MARK: Two voters, with exit proof
@@ -182,14 +182,14 @@ import Testing
     }
 
     static let insufficientProofs: [InsufficientProof] = [
-        InsufficientProof(title: "dead, not proven", peers: [makePeer("b")]),
-        InsufficientProof(title: "told to stop", peers: [makePeer("b", proven: true)], survives: false),
-        InsufficientProof(title: "an earlier generation's end", peers: [makePeer("b", generation: 0, proven: true)]),
+        InsufficientProof(title: "declared dead without proof", peers: [makePeer("b")]),
+        InsufficientProof(title: "requested to stop", peers: [makePeer("b", proven: true)], survives: false),
+        InsufficientProof(title: "exit of an earlier generation", peers: [makePeer("b", generation: 0, proven: true)]),
         InsufficientProof(
-            title: "the end of one with another disk", peers: [makePeer("b", generation: 2, disk: 1, proven: true)]),
+            title: "exit of a node with a different disk", peers: [makePeer("b", generation: 2, disk: 1, proven: true)]),
         InsufficientProof(title: "alive again", peers: [makePeer("b", generation: 2, alive: true)]),
         InsufficientProof(
-            title: "a later process has spoken", peers: [makePeer("b", proven: true)],
+            title: "a later process has sent a message", peers: [makePeer("b", proven: true)],
             received: {
                 var received = message("b", 5, .wantView)
                 received.sender.id = member("b", generation: 2).id

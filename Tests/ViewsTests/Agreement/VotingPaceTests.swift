@@ -47,6 +47,6 @@ import Testing
             }
         }
         #expect(harness.machine.installed == Example.next)
-        #expect(voters.ballots.count <= (milliseconds < 250 ? 1 : 8), "it learns how long votes take")
+        #expect(voters.ballots.count <= (milliseconds < 250 ? 1 : 8), "the node learns how long votes take")
     }
 }

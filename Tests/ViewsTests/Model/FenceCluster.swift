@@ -300,7 +300,7 @@ struct FenceCluster {
             case .install(let view): try install(view, at: index)
             case .confirmed, .coldStartEnded, .claim: break
             case .rejected(let rejection, let name):
-                throw Violation(seed: seed, message: "\(nodes[index].name) refuses \(rejection) of \(name)")
+                throw Violation(seed: seed, message: "\(nodes[index].name) rejects \(rejection) from \(name)")
             }
         }
     }
@@ -308,7 +308,7 @@ struct FenceCluster {
     // MARK: Permits
 
     private func makePermitReply(_ request: PermitRequest, by index: Int) -> PermitReply {
-        guard let machine = nodes[index].machine else { preconditionFailure("it is up") }
+        guard let machine = nodes[index].machine else { preconditionFailure("the node must be up") }
         var request = request
         var record = machine.record
         if flaw == .grantAfterAccept { record.accepted = nil }
@@ -441,7 +441,7 @@ struct FenceCluster {
     private mutating func startTasksAndCheckFencing(_ index: Int) throws(Violation) {
         guard isPermitted(index) else { return }
         if revoked.contains(nodes[index].id) {
-            throw Violation(seed: seed, message: "\(nodes[index].id) begins at \(now) what was given to others")
+            throw Violation(seed: seed, message: "\(nodes[index].id) starts a task at \(now) that was reassigned")
         }
         guard let term = term(servedBy: index) else { return }
         if term < startedTerm {
@@ -474,7 +474,7 @@ struct FenceCluster {
         for index in nodes.indices where !nodes[index].isDraining {
             let node = nodes[index]
             if node.view?.number != newest { try fail("\(node.id) is in view \(node.view?.number ?? 0) of \(newest)") }
-            if !isPermitted(index) { try fail("\(node.id) has no permit though all is well") }
+            if !isPermitted(index) { try fail("\(node.id) has no permit in a healthy cluster") }
         }
         let served = nodes.indices.filter { term(servedBy: $0) != nil }
         if served.count != 1 { try fail("\(served.count) nodes serve the ledger") }

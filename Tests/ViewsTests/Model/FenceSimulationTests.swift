@@ -44,12 +44,12 @@ import Testing
             }
         }
         print("\(count) seeds, tasks were started in \(terms) terms")
-        #expect(terms >= 3 * Int(count), "too few primaries came to start anything for this to mean much")
+        #expect(terms >= 3 * Int(count), "too few primaries started a task for the test to be meaningful")
     }
 
     /// Verifies that the invariant checks detect the bugs they are meant to detect.
     @Test(
-        .enabled(if: ViewSimulationTests.runsFlawTests, "in a release build, or with APUS_FLAWS=1"),
+        .enabled(if: ViewSimulationTests.runsFlawTests, "requires a release build or APUS_FLAWS=1"),
         arguments: FenceFlaw.allCases) func everyInjectedFlawIsDetected(flaw: FenceFlaw)
     {
         let limit = Self.environmentNumber("APUS_SEEDS") ?? 3000
@@ -59,6 +59,6 @@ import Testing
                 return
             }
         }
-        Issue.record("no run notices \(flaw.rawValue)")
+        Issue.record("no run detects \(flaw.rawValue)")
     }
 }

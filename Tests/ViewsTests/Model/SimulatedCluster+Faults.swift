@@ -303,7 +303,7 @@ extension SimulatedCluster {
         guard isFinal else { return false }
         throw Violation(
             seed: seed,
-            message: unsettled.map { "\(nodes[$0].name) does not settle" } ?? "view \(newest.number) is never changed")
+            message: unsettled.map { "\(nodes[$0].name) does not settle" } ?? "view \(newest.number) never changes")
     }
 
     /// Returns the node's observations with the true state of every node.
@@ -327,7 +327,7 @@ extension SimulatedCluster {
         log("an operator forces \(view.summary)")
         guard Set(view.losses.map(\.ledger)).isSuperset(of: report.lostLedgers.map(\.id)),
             report.keptLedgers.allSatisfy({ view.ledger($0.id) != nil })
-        else { throw Violation(seed: seed, message: "a forced view does not do what was reported") }
+        else { throw Violation(seed: seed, message: "a forced view differs from what was reported") }
         oracle.recordForcedView(view, after: newest)
         try handle(.force(view), by: index)
     }

@@ -300,14 +300,14 @@ struct SimulatedCluster {
             case .coldStartEnded: log("\(nodes[index].name) is warm")
             case .claim(let number, let mark):
                 guard nodes[index].machine?.isConfirmed == true else {
-                    throw Violation(seed: seed, message: "\(nodes[index].name) claims \(number) unconfirmed")
+                    throw Violation(seed: seed, message: "\(nodes[index].name) claims \(number) without confirmation")
                 }
                 try sendToTieBreaker(.claim(number: number, marker: mark), to: index)
             case .confirmed:
                 log("\(nodes[index].name) is confirmed")
                 try oracle.checkConfirmation(nodes[index])
             case .rejected(let rejection, let name):
-                throw Violation(seed: seed, message: "\(nodes[index].name) refuses \(rejection) of \(name)")
+                throw Violation(seed: seed, message: "\(nodes[index].name) rejects \(rejection) from \(name)")
             }
         }
         if installed { try observeAndPlan(index) }

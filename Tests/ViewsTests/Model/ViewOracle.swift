@@ -100,16 +100,16 @@ struct ViewOracle {
 
     mutating func checkInstalledView(_ view: View, promotions: [LearnerPromotion]) throws(Violation) {
         if let known = views[view.number] {
-            guard known == view else { throw makeViolation("view \(view.number) has two contents") }
+            guard known == view else { throw makeViolation("there are two different views \(view.number)") }
             return
         }
         views[view.number] = view
         guard view.number > 1 else { return try checkPrimaries(of: view) }
         guard let parent = parents[view.number], let previous = views[parent] else {
-            throw makeViolation("view \(view.number) was decided by voters who did not know the one before")
+            throw makeViolation("view \(view.number) was decided by voters that did not know the previous view")
         }
         guard operatorForcedViews.contains(view.number) || isDecided(view, after: previous) else {
-            throw makeViolation("view \(view.number) was not accepted by those who may decide it")
+            throw makeViolation("view \(view.number) was not accepted by a quorum")
         }
         try checkPrimaries(of: view)
         try checkChange(from: previous, to: view, promotions)
@@ -159,11 +159,11 @@ struct ViewOracle {
             guard let before = previous.ledgers.first(where: { $0.id == ledger.id }) else {
                 let first = view.number < Limits.forcedJump ? Term.first : Term(view.number)
                 guard primaries[ledger.id]?.count == 1, ledger.term == first, ledger.backups.isEmpty else {
-                    throw makeViolation("the new \(ledger.id) is not new")
+                    throw makeViolation("the new ledger \(ledger.id) existed before")
                 }
                 continue
             }
-            guard ledger.term >= before.term else { throw makeViolation("the term of \(ledger.id) falls") }
+            guard ledger.term >= before.term else { throw makeViolation("the term of \(ledger.id) decreased") }
             let added = Set(ledger.replicas).subtracting(before.replicas)
             for replica in added {
                 let wasRequested = promotions.contains {
@@ -171,19 +171,19 @@ struct ViewOracle {
                         && $0.learner == replica
                 }
                 guard wasRequested, ledger.term == before.term else {
-                    throw makeViolation("view \(view.number) lists \(replica) for \(ledger.id) that nobody asked for")
+                    throw makeViolation("view \(view.number) lists \(replica) for \(ledger.id) without a request")
                 }
             }
             let primary = ledger.primary.name
             if ledger.term == before.term, view.isAvailable(ledger),
                 view.member(primary)?.id != previous.member(primary)?.id
             {
-                throw makeViolation("a restarted primary of \(ledger.id) goes on in term \(ledger.term)")
+                throw makeViolation("a restarted primary of \(ledger.id) continues in term \(ledger.term)")
             }
         }
         for lost in previous.ledgers where !view.ledgers.contains(where: { $0.id == lost.id }) {
             guard !previous.isAvailable(lost) || view.shards.allSatisfy({ $0 != lost.id }) else {
-                throw makeViolation("the deleted \(lost.id) owns key shards")
+                throw makeViolation("the deleted ledger \(lost.id) owns key shards")
             }
         }
     }

@@ -29,7 +29,7 @@ import Testing
             try cluster.run()
             // If no disk is lost and all nodes return, the cluster must settle without help.
             if cluster.oracle.hasNoCluster || cluster.oracle.isRecovered, !cluster.allowsPermanentLoss {
-                return Violation(seed: seed, message: "voters are missing though none is lost")
+                return Violation(seed: seed, message: "voters are missing although none was lost")
             }
             tally.excused += cluster.oracle.hasNoCluster ? 1 : 0
             tally.recovered += cluster.oracle.isRecovered ? 1 : 0
@@ -57,7 +57,7 @@ import Testing
             }
         }
         print("\(count) seeds: \(tally)")
-        #expect(tally.excused <= count / 5, "too many runs had lost too much to tell anything about settling")
+        #expect(tally.excused <= count / 5, "too many runs lost too much data to test convergence")
         #expect(tally.claimed > 0 && tally.alone > 0 && tally.forced > 0 && tally.recovered > 0)
     }
 
@@ -72,12 +72,12 @@ import Testing
     }()
 
     /// Verifies that the invariant checks detect the bugs they are meant to detect.
-    @Test(.enabled(if: runsFlawTests, "in a release build, or with APUS_FLAWS=1"), arguments: EnvironmentFlaw.allCases)
+    @Test(.enabled(if: runsFlawTests, "requires a release build or APUS_FLAWS=1"), arguments: EnvironmentFlaw.allCases)
     func everyInjectedFlawIsDetected(flaw: EnvironmentFlaw) { Self.expectDetection(of: .environment(flaw)) }
 
     /// A planted bug affects the whole process, so no other test may run at the same time.
     @Test(
-        .enabled(if: AgreementBug.arePlanted, "in a build with Tests/Simulator/planted-bugs.patch"), .serialized,
+        .enabled(if: AgreementBug.arePlanted, "requires a build with Tests/Simulator/planted-bugs.patch"), .serialized,
         arguments: AgreementBug.allCases)
     func everyPlantedAgreementBugIsDetected(bug: AgreementBug) {
         AgreementBug.plant(bug)
@@ -94,6 +94,6 @@ import Testing
                 return
             }
         }
-        Issue.record("no run notices \(flaw)")
+        Issue.record("no run detects \(flaw)")
     }
 }

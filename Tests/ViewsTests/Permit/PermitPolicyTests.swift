@@ -45,16 +45,16 @@ import Testing
         Case("a loses its ledger to b", fences: "a") {
             $0.ledgers[0] = ledger(1, "b", "a", term: 2, founder: "a")
         },
-        Case("b gets a higher term of its own", fences: "b") { $0.ledgers[1].term = Term(4) },
+        Case("b gets a higher term for its own ledger", fences: "b") { $0.ledgers[1].term = Term(4) },
         Case("d leaves", fences: "d") { $0.members.removeLast() },
-        Case("d starts again", fences: "d") { $0.members[3] = member("d", generation: 2) },
+        Case("d restarts", fences: "d") { $0.members[3] = member("d", generation: 2) },
         Case("backups change", fences: "") { $0.ledgers[0].backups = [] },
         Case("a ledger is deleted", fences: "") { $0.ledgers.removeLast() },
         Case("a ledger is added", fences: "") { $0.ledgers.append(ledger(3, "d")) },
-        Case("somebody joins", fences: "") { $0.members.append(member("e")) },
-        Case("other voters", fences: "abcd") { $0.voters = [member("a").voter] },
-        Case("a voter has another disk", fences: "abcd") { $0.voters[0].store = StoreID(9) },
-        Case("a and its ledger go, and a voter with it", fences: "abcd") {
+        Case("a node joins", fences: "") { $0.members.append(member("e")) },
+        Case("the voters change", fences: "abcd") { $0.voters = [member("a").voter] },
+        Case("a voter has a different disk", fences: "abcd") { $0.voters[0].store = StoreID(9) },
+        Case("a, its ledger and a voter are removed", fences: "abcd") {
             $0.members.removeFirst()
             $0.voters = [member("b").voter]
             $0.ledgers[0] = ledger(1, "b", term: 2, founder: "a")

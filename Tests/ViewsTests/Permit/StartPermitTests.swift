@@ -135,7 +135,7 @@ import Testing
         permit.install(Self.numberedView("ab", voters: "b", number: 7), as: Self.me.id)
         #expect(permit.expiresAt == nil)
         permit.recordGrant(number, by: member("b").voter)
-        #expect(permit.expiresAt == nil, "a request of before")
+        #expect(permit.expiresAt == nil, "an earlier request")
         permit.recordGrant(permit.registerRequest(at: Self.instant(5)), by: member("b").voter)
         #expect(permit.expiresAt == Self.instant(5) + lifetime)
     }

@@ -214,7 +214,7 @@ import Testing
         #expect(delays.fencedUntil(leaseOf: member("d").id) == nil)
         #expect(delays.fencedUntil(leaseOfFormer: b.name) == Self.instant(100) + Self.fencingDelay)
         #expect(delays.fencedUntil(leaseOfFormer: c.name) == Self.instant(100))
-        #expect(delays.fencedUntil(leaseOfFormer: member("d").id.name) < Self.instant(100), "it has never left")
+        #expect(delays.fencedUntil(leaseOfFormer: member("d").id.name) < Self.instant(100), "the ledger never moved")
         _ = delays.clearDelays(for: b, at: Self.instant(200))
         #expect(delays.fencedUntil(leaseOf: b) == Self.instant(200))
         #expect(delays.fencedUntil(leaseOfFormer: b.name) == Self.instant(200))

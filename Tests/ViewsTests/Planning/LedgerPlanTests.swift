@@ -34,7 +34,7 @@ import Testing
 
     static let failoverCases: [Case] = [
         Case(
-            title: "a backup takes over from the dead", before: defaultLedgers,
+            title: "a backup replaces a dead primary", before: defaultLedgers,
             observed: observations(alive: "bcd", observedNode(a, .gone)), expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d"),
         Case(
             title: "a suspect keeps its ledger", before: defaultLedgers,
@@ -49,7 +49,7 @@ import Testing
             observed: observations(alive: "bcd", observedNode(member("a", generation: 2))),
             expected: "L1.2 a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "with equal logs, who owns least", before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
+            title: "with equal logs, the node with the fewest ledgers wins", before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
             observed: observations(alive: "bcd", observedNode(a, .gone)), expected: "L1.2 c+b L2.4 b L3.1 c L4.1 d"),
         Case(
             title: "the longest log wins", before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
@@ -60,15 +60,15 @@ import Testing
                 ]
             }, expected: "L1.2 b+c L2.4 b L3.1 c L4.1 d"),
         Case(
-            title: "a drain hands over, and keeps its copy till there is another", before: defaultLedgers,
+            title: "a draining node hands over and keeps its replica until it is replaced", before: defaultLedgers,
             observed: observations(alive: "bcd", observedNode(a, draining: true)),
             expected: "L1.2 b+a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "a drain without another copy waits", before: [ledger(1, "a")] + defaultLedgers.dropFirst(),
+            title: "a draining node without another replica waits", before: [ledger(1, "a")] + defaultLedgers.dropFirst(),
             observed: observations(alive: "bcd", observedNode(a, draining: true)),
             expected: "L1.1 a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "nobody hands over to one that drains, or is out of reach", before: defaultLedgers,
+            title: "no handover to a draining or unreachable node", before: defaultLedgers,
             observed: modifying(
                 observations(alive: "cd", observedNode(a, draining: true), observedNode(b, draining: true))
             ) {
@@ -77,30 +77,30 @@ import Testing
                 ]
             }, expected: "L1.1 a+b L2.1 b L3.1 c+d L4.1 d+a"),
         Case(
-            title: "who cannot read its copy passes the ledger on", before: defaultLedgers,
+            title: "a primary with an unreadable replica hands over", before: defaultLedgers,
             observed: modifying(observations(alive: "abcd")) {
                 $0.unreachableBackups = [
                     UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
                 ]
             }, expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d+a L5.1 a"),
         Case(
-            title: "who cannot read its copy keeps the ledger if nobody has another one", before: defaultLedgers,
+            title: "a primary with an unreadable replica stays if there is no other replica", before: defaultLedgers,
             observed: modifying(observations(alive: "acd", observedNode(b, .suspect))) {
                 $0.unreachableBackups = [
                     UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
                 ]
             }, expected: nil),
         Case(
-            title: "who drains takes over if nobody else can", before: defaultLedgers,
+            title: "a draining node takes over if no other node can", before: defaultLedgers,
             observed: observations(alive: "cd", observedNode(a, .gone), observedNode(b, draining: true)),
             expected: "L1.2 b L2.2 c+b L3.1 c+d L4.1 d"),
         Case(
-            title: "unavailable while a store may come back", before: [ledger(1, "a", "b")],
+            title: "unavailable while a store may return", before: [ledger(1, "a", "b")],
             observed: observations(
                 alive: "cd", observedNode(a, .gone), observedNode(member("b", generation: 2, store: 9))),
             expected: "L1.1 a+b L2.1 b L3.1 c L4.1 d"),
         Case(
-            title: "lost when all its stores are", before: [ledger(1, "a", "b"), ledger(2, "c")],
+            title: "lost when all its stores are lost", before: [ledger(1, "a", "b"), ledger(2, "c")],
             observed: observations(
                 alive: "cd", observedNode(member("a", generation: 2, store: 8)),
                 observedNode(member("b", generation: 2, store: 9))),
@@ -109,36 +109,36 @@ import Testing
 
     static let backupCases: [Case] = [
         Case(
-            title: "a learner enters by an ask", before: [ledger(1, "a")] + defaultLedgers.dropFirst(),
+            title: "a learner is added on request", before: [ledger(1, "a")] + defaultLedgers.dropFirst(),
             observed: modifying(observations(alive: "abcd")) { $0.promotions = [promotion("c")] },
             expected: "L1.1 a+c L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "an ask for another view is void", before: defaultLedgers,
+            title: "a request for another view is ignored", before: defaultLedgers,
             observed: modifying(observations(alive: "abcd")) {
                 $0.promotions = [promotion("c", view: 4), promotion("c", view: 6)]
             },
             expected: nil),
         Case(
-            title: "an ask of another term is void", before: defaultLedgers,
+            title: "a request from another term is ignored", before: defaultLedgers,
             observed: modifying(observations(alive: "abcd")) { $0.promotions = [promotion("c", term: 2)] },
             expected: nil),
         Case(
-            title: "an ask does not outlive its primary", before: defaultLedgers,
+            title: "a request does not outlive its primary", before: defaultLedgers,
             observed: modifying(observations(alive: "bcd", observedNode(a, .gone))) {
                 $0.promotions = [promotion("c")]
             },
             expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d"),
         Case(
-            title: "a suspect learner is waited for", before: defaultLedgers,
+            title: "the plan waits for a suspect learner", before: defaultLedgers,
             observed: modifying(observations(alive: "abd", observedNode(c, .suspect))) {
                 $0.promotions = [promotion("c")]
             }, expected: nil),
         Case(
-            title: "a learner with another store ends in a view like the last", before: defaultLedgers,
+            title: "a learner with a different store causes a no-op view", before: defaultLedgers,
             observed: modifying(observations(alive: "abcd")) { $0.promotions = [promotion("c", store: 5)] },
             expected: "L1.1 a+b L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "a failed learner ends in a view like the last", before: defaultLedgers,
+            title: "a failed learner causes a no-op view", before: defaultLedgers,
             observed: modifying(observations(alive: "abcd")) {
                 $0.promotions = [promotion("c")]; $0.failedPromotions = [promotion("c")]
             },
@@ -164,7 +164,7 @@ import Testing
                 ]
             }, expected: "L1.1 a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "a draining backup leaves when its successor is there", before: defaultLedgers,
+            title: "a draining backup leaves once its successor is added", before: defaultLedgers,
             observed: modifying(observations(alive: "acd", observedNode(b, draining: true))) {
                 $0.promotions = [promotion("c")]
             },

@@ -30,7 +30,7 @@ import Testing
         #expect(next.moves.count == Self.threeNodeView.shards.count { $0 == LedgerID(1) })
         #expect(abs((movesByTarget(next)[LedgerID(2)] ?? 0) - (movesByTarget(next)[LedgerID(3)] ?? 0)) <= 2)
         try next.validate(after: Self.threeNodeView)
-        #expect(ViewPlanner.next(after: next, observations(alive: "bc")) == nil, "a plan stays as it is")
+        #expect(ViewPlanner.next(after: next, observations(alive: "bc")) == nil, "the plan is unchanged")
     }
 
     @Test func shardsMoveOnlyAfterTheirPrimaryReportsThemShipped() throws {

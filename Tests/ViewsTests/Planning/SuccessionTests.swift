@@ -32,7 +32,7 @@ import Testing
         #expect(joined.ledgerSummary == "L1.1 a+b L2.4 b+a L3.1 a+b L4.1 b+a")
         #expect(joined.successions.map(\.ledger) == [LedgerID(1)])
         #expect(joined.successions.map(\.successor) == [member("c").replica])
-        #expect(ViewPlanner.next(after: joined, Self.makeObservations("abc")) == nil, "it waits for the copy")
+        #expect(ViewPlanner.next(after: joined, Self.makeObservations("abc")) == nil, "the node waits for the replica")
 
         var withPromotion = Self.makeObservations("abc")
         withPromotion.promotions = [
@@ -62,7 +62,7 @@ import Testing
         let next = try Self.planNextView(view, Self.makeObservations("abc", spare: 2))
         #expect(next.ledgerSummary.hasSuffix("L5.1 c") && next.successions.isEmpty)
         let two = try Self.planNextView(view, Self.makeObservations("abcd"))
-        #expect(two.ledgerSummary.hasSuffix("L4.1 b+a L5.1 d"), "there is one for the first of two")
+        #expect(two.ledgerSummary.hasSuffix("L4.1 b+a L5.1 d"), "a spare ledger exists only for the first of two nodes")
     }
 
     /// Voters of an earlier release would reject that view, and every later view that this node proposes.
@@ -73,7 +73,7 @@ import Testing
         let waiting = try Self.planNextView(view, Self.makeObservations("abc", .unknown))
         #expect(waiting.ledgers.count == 4)
         let later = try Self.planNextView(waiting, Self.makeObservations("abc", .unsupported))
-        #expect(later.ledgerSummary.hasSuffix("L5.1 c"), "who waits gets one of its own, then")
+        #expect(later.ledgerSummary.hasSuffix("L5.1 c"), "the waiting node then gets its own ledger")
     }
 
     @Test func newMemberGetsANewLedgerIfSuccessionIsImpossible() throws {
@@ -106,7 +106,7 @@ import Testing
         let taken = { (view: inout View) in
             view.ledgers[2] = ledger(3, "b", "a", term: 2)
         }
-        #expect(isRejected(taken), "of one that its founder served")
+        #expect(isRejected(taken), "succession to a ledger that its founder served")
         #expect(!isRejected { $0.ledgers[0] = ledger(1, "b", "a", term: 2) })
     }
 }

@@ -15,63 +15,63 @@ import Testing
     }
 
     static let cases: [Case] = [
-        Case(title: "nothing new", members: "abc", voters: "abc", observed: observations(alive: "abc"), expected: nil),
-        Case(title: "no news at all", members: "abc", voters: "abc", observed: Observations(), expected: nil),
+        Case(title: "no change", members: "abc", voters: "abc", observed: observations(alive: "abc"), expected: nil),
+        Case(title: "no observations", members: "abc", voters: "abc", observed: Observations(), expected: nil),
         Case(
             title: "suspects stay", members: "abc", voters: "abc",
             observed: observations(
                 alive: "a", observedNode(member("b"), .suspect), observedNode(member("c"), .suspect)),
             expected: nil),
         Case(
-            title: "unknown suspects do not enter", members: "a", voters: "a",
+            title: "unknown suspects are not added", members: "a", voters: "a",
             observed: observations(alive: "a", observedNode(member("b"), .suspect)), expected: nil),
         Case(
-            title: "two vote", members: "a", voters: "a", observed: observations(alive: "ab"), expected: ("ab", "ab")),
+            title: "two members: both vote", members: "a", voters: "a", observed: observations(alive: "ab"), expected: ("ab", "ab")),
         Case(
-            title: "who does not answer the observer has no vote yet", members: "ab", voters: "a",
+            title: "a member that the observer cannot reach does not become a voter", members: "ab", voters: "a",
             observed: observations(alive: "a", observedNode(member("b"), linked: false)), expected: nil),
         Case(
-            title: "who has a vote keeps it though it does not answer", members: "ab", voters: "ab",
+            title: "an unreachable voter keeps its vote", members: "ab", voters: "ab",
             observed: observations(alive: "a", observedNode(member("b"), linked: false)), expected: nil),
         Case(
-            title: "three vote", members: "ab", voters: "ab", observed: observations(alive: "abc"),
+            title: "three members: all vote", members: "ab", voters: "ab", observed: observations(alive: "abc"),
             expected: ("abc", "abc")),
         Case(
-            title: "of four, present voters stay", members: "abc", voters: "abc", observed: observations(alive: "0abc"),
+            title: "four members: the current voters stay", members: "abc", voters: "abc", observed: observations(alive: "0abc"),
             expected: ("0abc", "abc")),
         Case(
-            title: "of six, five vote", members: "abcde", voters: "abcde", observed: observations(alive: "0abcde"),
+            title: "six members: five vote", members: "abcde", voters: "abcde", observed: observations(alive: "0abcde"),
             expected: ("0abcde", "abcde")),
         Case(
-            title: "five vote", members: "abcd", voters: "abc", observed: observations(alive: "abcde"),
+            title: "five members: all vote", members: "abcd", voters: "abc", observed: observations(alive: "abcde"),
             expected: ("abcde", "abcde")),
         Case(
-            title: "never more than seven", members: "abcdefgh", voters: "bcdefgh",
+            title: "never more than seven voters", members: "abcdefgh", voters: "bcdefgh",
             observed: observations(alive: "abcdefghij"), expected: ("abcdefghij", "bcdefgh")),
         Case(
             title: "a dead voter is replaced", members: "abcd", voters: "abc",
             observed: observations(alive: "acd", observedNode(member("b"), .gone)), expected: ("acd", "acd")),
         Case(
-            title: "with two left, both vote", members: "abc", voters: "abc",
+            title: "two members left: both vote", members: "abc", voters: "abc",
             observed: observations(alive: "bc", observedNode(member("a"), .gone)), expected: ("bc", "bc")),
         Case(
-            title: "with one left, it votes", members: "ab", voters: "ab",
+            title: "one member left: it votes", members: "ab", voters: "ab",
             observed: observations(alive: "b", observedNode(member("a"), .gone)), expected: ("b", "b")),
         Case(
-            title: "of two left, a suspect votes on", members: "abc", voters: "abc",
+            title: "two members left: a suspect keeps its vote", members: "abc", voters: "abc",
             observed: observations(alive: "c", observedNode(member("a"), .left), observedNode(member("b"), .suspect)),
             expected: ("bc", "bc")),
         Case(
-            title: "of two, one drains: the other votes", members: "ab", voters: "ab",
+            title: "one of two members drains: the other votes", members: "ab", voters: "ab",
             observed: observations(alive: "b", observedNode(member("a"), draining: true)), expected: ("ab", "b")),
         Case(
-            title: "who drains does not vote", members: "abcd", voters: "abc",
+            title: "a draining member does not vote", members: "abcd", voters: "abc",
             observed: observations(alive: "acd", observedNode(member("b"), draining: true)), expected: ("abcd", "acd")),
         Case(
-            title: "all drain: the voters stay", members: "a", voters: "a",
+            title: "all members drain: the voters stay", members: "a", voters: "a",
             observed: observations(alive: "", observedNode(member("a"), draining: true)), expected: ("a", "a")),
         Case(
-            title: "news of an older generation is none", members: "abc", voters: "abc",
+            title: "an observation of an older generation is ignored", members: "abc", voters: "abc",
             observed: observations(alive: "ab", observedNode(member("c", generation: 0), .gone)), expected: nil),
     ]
 

@@ -29,7 +29,7 @@ import Testing
         #expect(made.settings.queues == [mail])
         #expect(made.settings.applied == [AppliedChange(id: 7)])
         #expect(made.digest != view.digest)
-        #expect(nextView(after: made, changes) == nil, "repeated, it is not applied again")
+        #expect(nextView(after: made, changes) == nil, "a repeated change is not applied again")
     }
 
     @Test(arguments: [4, 6] as [UInt64]) func changeForAnotherViewIsIgnored(named: UInt64) {

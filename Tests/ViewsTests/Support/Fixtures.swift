@@ -4,7 +4,7 @@ import ApusViews
 /// Returns the node name for a letter. By default, `member(_:)` gives that node generation 1, and disk and store IDs
 /// derived from the letter.
 func name(_ letter: String) -> NodeName {
-    guard let name = NodeName(letter) else { preconditionFailure("not a name: \(letter)") }
+    guard let name = NodeName(letter) else { preconditionFailure("invalid name: \(letter)") }
     return name
 }
 
