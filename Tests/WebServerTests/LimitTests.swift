@@ -186,7 +186,7 @@ import Testing
             await network.connectClient("a", Self.longPollRequest)
             #expect(
                 try await network.status(of: network.connectClient("a", Self.simpleRequest)) == 503,
-                "none is idle any more")
+                "no connection is idle any more")
             #expect(await network.closedStates(busy, young, fourth) == [false, true, false])
         }
     }

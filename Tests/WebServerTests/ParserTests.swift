@@ -93,7 +93,7 @@ struct RequestReader {
         host: String
     ) {
         guard case .malformed(let reason)? = Self.fault("GET / HTTP/1.1\r\nHost: \(host)\r\n\r\n") else {
-            Issue.record("\(host) is taken")
+            Issue.record("\(host) was accepted")
             return
         }
         #expect(reason.contains("Host"))

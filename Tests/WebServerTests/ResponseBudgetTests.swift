@@ -22,7 +22,7 @@ import Testing
 
     @Test func budgetIsGrantedInRequestOrder() {
         let (budget, decisions) = requestBudget([60, 50, 10])
-        #expect(decisions == ["60 true"], "the small one does not pass the larger one, which would wait for ever")
+        #expect(decisions == ["60 true"], "a small response must not overtake a larger one, which would starve")
         #expect(budget.usedBytes == 60 && budget.isUnderPressure)
     }
 

@@ -62,15 +62,15 @@ import Testing
         var parser = WebSocketParser()
         #expect(try parser.parse(Self.makeFrame(0x88, [3, 0xE9])) == [.close(1001)])
         #expect(try parser.parse(Self.makeFrame(0x88, [])) == [.close(nil)])
-        #expect(try parser.parse(Self.makeFrame(0x8A, [1])) == [], "an answer to a ping")
+        #expect(try parser.parse(Self.makeFrame(0x8A, [1])) == [], "a pong is ignored")
     }
 
     @Test func protocolViolationsProduceCloseCodes() {
         #expect(Self.violationCode(Self.makeFrame(0x81, [65], isMasked: false)) == 1002)
-        #expect(Self.violationCode(Self.makeFrame(0xC1, [65])) == 1002, "an extension that was not agreed on")
-        #expect(Self.violationCode(Self.makeFrame(0x80, [65])) == 1002, "a part of nothing")
-        #expect(Self.violationCode(Self.makeFrame(0x09, [65])) == 1002, "half a ping")
-        #expect(Self.violationCode(Self.makeFrame(0x88, [65])) == 1002, "half a code")
+        #expect(Self.violationCode(Self.makeFrame(0xC1, [65])) == 1002, "an extension that was not negotiated")
+        #expect(Self.violationCode(Self.makeFrame(0x80, [65])) == 1002, "a continuation frame without a start")
+        #expect(Self.violationCode(Self.makeFrame(0x09, [65])) == 1002, "a fragmented ping")
+        #expect(Self.violationCode(Self.makeFrame(0x88, [65])) == 1002, "a truncated close code")
         #expect(Self.violationCode(Self.makeFrame(0x83, [65])) == 1002)
         #expect(Self.violationCode(Self.makeFrame(0x82, [65])) == 1003)
         #expect(Self.violationCode(Self.makeFrame(0x81, [0xFF])) == 1007)
