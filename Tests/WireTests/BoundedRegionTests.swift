@@ -87,7 +87,7 @@ import Testing
                 // error.
                 #expect(error != .tooLarge(test.bounded.field) && error != .truncated, "\(name) at its bound: \(error)")
             }
-            #expect(throws: WireError.tooLarge(test.bounded.field), "\(name), one above") {
+            #expect(throws: WireError.tooLarge(test.bounded.field), "\(name), one above its bound") {
                 let above = Self.encodeFilled(test, to: test.bounded.limit + 1)
                 var reader = ByteReader(above[...], now: Self.now)
                 _ = try test.sample.decodesToValue(&reader)

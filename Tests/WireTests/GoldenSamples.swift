@@ -81,7 +81,7 @@ enum GoldenSamples {
     }()
 
     static func name(_ text: String) -> NodeName {
-        guard let name = NodeName(text) else { preconditionFailure("\(text) is no name") }
+        guard let name = NodeName(text) else { preconditionFailure("invalid name: \(text)") }
         return name
     }
 

@@ -8,7 +8,7 @@ import Testing
     static let codec = GossipCodec(cluster: "apus")
 
     static func name(_ text: String) -> NodeName {
-        guard let name = NodeName(text) else { preconditionFailure("\(text) is no name") }
+        guard let name = NodeName(text) else { preconditionFailure("invalid name: \(text)") }
         return name
     }
 

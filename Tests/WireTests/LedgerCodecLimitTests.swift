@@ -33,11 +33,11 @@ import Testing
     static func text(_ length: Int) -> String { String(repeating: "x", count: length) }
 
     static let specs: [SpecCase] = [
-        SpecCase("type of no bytes", .invalid("task type")) { $0.type = "" },
+        SpecCase("empty type", .invalid("task type")) { $0.type = "" },
         SpecCase("type of 63 bytes", nil) { $0.type = text(63) },
         SpecCase("type of 64 bytes", .tooLarge("task type")) { $0.type = text(64) },
         SpecCase("payload of 1 MiB", nil) { $0.payload = Array(repeating: 0x20, count: 1 << 20) },
-        SpecCase("queue in capitals", .invalid("queue")) { $0.queue = "Q" },
+        SpecCase("queue in uppercase", .invalid("queue")) { $0.queue = "Q" },
         SpecCase("queue of 64 bytes", .tooLarge("queue")) { $0.queue = text(64) },
         SpecCase("100 retries", nil) { $0.retry.maxRetries = 100 },
         SpecCase("101 retries", .tooLarge("retries")) { $0.retry.maxRetries = 101 },

@@ -45,7 +45,7 @@ import Testing
     private let holder = StoreHolder(name: name("b"), store: StoreID(7))
 
     private static func name(_ text: String) -> NodeName {
-        guard let name = NodeName(text) else { preconditionFailure("a valid name") }
+        guard let name = NodeName(text) else { preconditionFailure("invalid name") }
         return name
     }
 

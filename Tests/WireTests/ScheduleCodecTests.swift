@@ -127,7 +127,7 @@ import Testing
         let plain = self.encode { $0.writeScheduleStatuses([status([fired])]) }
         #expect(
             plain == self.encode { $0.writeArray([status([fired])]) { $0.writeScheduleStatus($1) } },
-            "nothing new for what is not"
+            "unused features add no bytes"
         )
     }
 
