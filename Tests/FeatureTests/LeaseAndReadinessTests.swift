@@ -67,7 +67,9 @@ import Testing
         let id = try cluster.submit(at: 2)
         cluster.world.nodes[2].crash(.kill)
         cluster.world.addNode(named: cluster.world.nodes[2].name).start()
-        try cluster.wait(for: "the loss of the node to be detected") { cluster.world.nodes[0].inspect { $0.view?.losses.isEmpty } == false }
+        try cluster.wait(for: "the loss of the node to be detected") {
+            cluster.world.nodes[0].inspect { $0.view?.losses.isEmpty } == false
+        }
         cluster.world.run(for: .seconds(3))
         #expect(try cluster.request("GET", "/api/tasks/\(id)", at: 0).status == 503)
         try cluster.wait(for: "the final response") {

@@ -77,7 +77,8 @@ import Testing
                     let found = try RecoveryResult(disk)
                     guard isLast || isEmpty else {
                         Issue.record(
-                            "flipping bit \(bit) of \(file) was not detected; \(found.recordCount) of \(numbered) records were recovered")
+                            "flipping bit \(bit) of \(file) was not detected; \(found.recordCount) of \(numbered) records were recovered"
+                        )
                         continue
                     }
                     let lost = isLast ? last.records : 0

@@ -44,7 +44,8 @@ let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never
         // Recovered records must be durable, and a second recovery must find nothing to truncate.
         let again = try RecoveryResult(disk.afterCrash(.synced, scheduler))
         guard again.recordCount == found.recordCount, again.journal.truncation == nil else {
-            throw InvariantViolation(description: "\(found.recordCount) records were replayed, followed by \(again.recordCount)")
+            throw InvariantViolation(
+                description: "\(found.recordCount) records were replayed, followed by \(again.recordCount)")
         }
         let second = try Workload(policy: policy, turns: 3, seed: 99).run(on: disk, scheduler, found)
         let last = try RecoveryResult(disk.afterCrash(.synced, scheduler))
@@ -141,7 +142,8 @@ let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never
                                     survival == .everything && secondSurvival != .everything ? durable : expected
                                 if found.recordCount < minimum || found.recordCount > expected {
                                     Issue.record(
-                                        "\(found.recordCount) records recovered, expected \(minimum) to \(expected): \(context)")
+                                        "\(found.recordCount) records recovered, expected \(minimum) to \(expected): \(context)"
+                                    )
                                 }
                             } catch {
                                 Issue.record("\(error): \(context)")

@@ -13,7 +13,9 @@ final class VirtualScheduler: Scheduler, @unchecked Sendable {
 
     /// Satisfies `Scheduler`. The code under test never enqueues a job on this executor.
     private final class UnusedExecutor: SerialExecutor, TaskExecutor {
-        func enqueue(_ job: consuming ExecutorJob) { preconditionFailure("This scheduler does not support asynchronous work.") }
+        func enqueue(_ job: consuming ExecutorJob) {
+            preconditionFailure("This scheduler does not support asynchronous work.")
+        }
     }
 
     private let executor = UnusedExecutor()

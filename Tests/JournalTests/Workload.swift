@@ -74,7 +74,9 @@ struct RecoveryResult {
                 }
                 openComplete = number
             case .snapshotEnded(let number):
-                guard openComplete == number else { throw InvariantViolation(description: "a snapshot ends without having started") }
+                guard openComplete == number else {
+                    throw InvariantViolation(description: "a snapshot ends without having started")
+                }
                 guard parts > 0 else { throw InvariantViolation(description: "a complete snapshot without its state") }
                 openComplete = nil
                 complete += 1

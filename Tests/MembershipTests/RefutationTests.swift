@@ -136,7 +136,8 @@ import Testing
         #expect(!rig.receiveRumors([highest], from: "b").contains(.laterGenerationEnded(id("a", generation))))
         rig.now = rig.now + rig.machine.settings.nameConflictTimeout
         #expect(
-            rig.receiveRumors([highest], from: "b").contains(.nameTaken(id("a", generation))), "there is no higher incarnation")
+            rig.receiveRumors([highest], from: "b").contains(.nameTaken(id("a", generation))),
+            "there is no higher incarnation")
     }
 
     @Test func messagesFromOwnNameAreIgnored() {

@@ -53,11 +53,14 @@ import Testing
         #expect(isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) })
         #expect(isSuspect { $0.recordReport(about: crashed, from: local) })
         #expect(!isSuspect { $0.recordReport(about: crashed, from: late) })
-        #expect(!isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) }, "a second lost link does not start another investigation")
+        #expect(
+            !isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) },
+            "a second lost link does not start another investigation")
 
         suspects.updateInvestigations { $0.remove(crashed) }
         #expect(isSuspect { $0.recordLostLink(crashed, awaiting: [late]) })
-        #expect(!isSuspect { $0.recordLostLink(late, awaiting: []) }, "a node that has also exited sends no crash report")
+        #expect(
+            !isSuspect { $0.recordLostLink(late, awaiting: []) }, "a node that has also exited sends no crash report")
         #expect(isSuspect { $0.recordLostLink(early, awaiting: [local]) })
         #expect(!isSuspect { $0.remove(early) })
     }

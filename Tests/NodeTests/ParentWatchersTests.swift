@@ -34,6 +34,7 @@ import Testing
         watchers.add(Self.names[1], of: Self.task(2), in: LedgerID(0), limit: 3)
         #expect((1...5).map { watchers.isWatched(Self.task($0)) } == [true, true, true, false, false])
         #expect(
-            watchers.takeWatchers(of: Self.task(2)) == Self.names, "another watcher of an already watched task uses no capacity")
+            watchers.takeWatchers(of: Self.task(2)) == Self.names,
+            "another watcher of an already watched task uses no capacity")
     }
 }

@@ -15,7 +15,9 @@ import Testing
 
     @Test func limitFollowsFreeDiskSpace() {
         #expect(Self.makeCapacity(0, freeBytes: 10 << 30).limit == 5 << 30)
-        #expect(Self.makeCapacity(5 << 30, freeBytes: 5 << 30).limit == 5 << 30, "stored results do not lower their own limit")
+        #expect(
+            Self.makeCapacity(5 << 30, freeBytes: 5 << 30).limit == 5 << 30,
+            "stored results do not lower their own limit")
         #expect(Self.makeCapacity(4 << 30, freeBytes: 0).limit == 2 << 30)
         #expect(Self.makeCapacity(0, freeBytes: nil).limit == Limits.storedResultBytes)
     }

@@ -237,7 +237,8 @@ import Testing
         #expect(result["body"]?["stars"]?.count == 5)
         #expect(server.requests.first?.headers["accept-encoding"] == nil)
         let stillCompressed = try await run(#"{"url":"\#(server.url)","headers":{"Accept-Encoding":"gzip"}}"#)
-        #expect(stillCompressed["headers"]?["content-encoding"]?.text == coding, "a caller that requests it receives it")
+        #expect(
+            stillCompressed["headers"]?["content-encoding"]?.text == coding, "a caller that requests it receives it")
         await server.stop()
     }
 

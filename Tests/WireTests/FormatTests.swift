@@ -58,7 +58,8 @@ import Testing
         }
         #expect(missing.isEmpty, "these samples have no recorded bytes: run this test with APUS_RECORD_FORMAT=1")
         #expect(
-            Set(recorded.keys).isSubset(of: GoldenSamples.all.map(\.name)), "a sample was removed, but its format still exists on disks")
+            Set(recorded.keys).isSubset(of: GoldenSamples.all.map(\.name)),
+            "a sample was removed, but its format still exists on disks")
     }
 
     @Test(arguments: Format.first...Format.current) func recordedBytesOfEveryFormatDecode(format: UInt16) throws {

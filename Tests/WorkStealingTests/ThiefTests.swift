@@ -4,7 +4,7 @@ import Testing
 
 /// Returns the ID of the test node with the given number.
 func node(_ number: Int) -> NodeID {
-    guard let name = NodeName("node-\(number)") else { preconditionFailure("a valid name") }
+    guard let name = NodeName("node-\(number)") else { preconditionFailure("invalid name") }
     return NodeID(name: name, generation: Generation(1))
 }
 
@@ -133,9 +133,9 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 5, headPriority: 9), of: node(2))
         let unknown = thief.makeRequests(localLoad(free: 0, turning: 0, ready: 10, head: 3), at: .zero)
-        #expect(unknown.isEmpty, "nobody knows when one will be")
+        #expect(unknown.isEmpty, "the time until a slot is free is unknown")
         let holding = thief.makeRequests(localLoad(free: 0, held: 1, ready: 10, head: 3), at: .zero)
-        #expect(holding.isEmpty, "one is here already")
+        #expect(holding.isEmpty, "a task is already here")
         let requests = thief.makeRequests(localLoad(free: 0, ready: 10, head: 3), at: .zero)
         #expect(requests.map(\.wanted) == [1])
     }

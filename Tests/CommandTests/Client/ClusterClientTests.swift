@@ -53,7 +53,8 @@ struct ClusterClientTests {
         let client = ClusterClient(nodes: [hanging.url, try await deadURL(), draining.url, ready.url])
         let startTime = ContinuousClock.now
         #expect(try await client.reachableNode() == ready.url)
-        #expect(ContinuousClock.now - startTime < .milliseconds(700), "the client must not wait for the unresponsive node")
+        #expect(
+            ContinuousClock.now - startTime < .milliseconds(700), "the client must not wait for the unresponsive node")
         for server in [hanging, draining, ready] { await server.close() }
     }
 

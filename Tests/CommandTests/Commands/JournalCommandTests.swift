@@ -49,7 +49,8 @@ struct JournalCommandTests {
     @Test func unrelatedDirectoryIsRejectedAndLeftUntouched() throws {
         let directory = try TemporaryDirectory()
         #expect(errorMessage(opening: directory.path).contains("is not the data directory of a node"))
-        #expect(try FileManager.default.contentsOfDirectory(atPath: directory.path).isEmpty, "no lock file is left behind")
+        #expect(
+            try FileManager.default.contentsOfDirectory(atPath: directory.path).isEmpty, "no lock file is left behind")
         try "something else".write(toFile: directory.path + "/node", atomically: true, encoding: .utf8)
         #expect(errorMessage(opening: directory.path).contains("was not written by Apus"))
         #expect(errorMessage(opening: directory.path + "/none").contains("none"))

@@ -80,7 +80,9 @@ import Testing
         queues.queues = sample.queues
         report.queues = queues
         #expect(report.lines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s in queue mail")
-        #expect(!report.lines(isWide: false, terminal: terminal).contains { $0.contains("lost") }, "there is nothing to print")
+        #expect(
+            !report.lines(isWide: false, terminal: terminal).contains { $0.contains("lost") },
+            "there is nothing to print")
         #expect(LongestWait(sample.queues.filter(\.settings.isPaused))?.text == "15m in queue reports (paused)")
     }
 

@@ -103,6 +103,7 @@ import Testing
         #expect(screen.lines == ["$ status --watch", "event", "0", "1", "2", "3", ""])
         #expect(!region.renderUpdate(["x"], columns: 20, rows: 5).contains("\u{1B}[2J"), "nothing is cleared")
         #expect(
-            region.renderUpdate(["x"], columns: 12, rows: 5).contains("\u{1B}[2J"), "the terminal has wrapped the lines")
+            region.renderUpdate(["x"], columns: 12, rows: 5).contains("\u{1B}[2J"), "the terminal has wrapped the lines"
+        )
     }
 }

@@ -51,7 +51,9 @@ struct ProcessIdentityTests {
 
         let process = try launch(
             "ls -l /proc/$$/fd; cut -d' ' -f6 /proc/$$/stat; echo $$; kill -USR1 $$; sleep 60", log: log)
-        #expect(try await process.waitForExit(within: .seconds(5)), "SIGUSR1 has its default effect and terminates the process")
+        #expect(
+            try await process.waitForExit(within: .seconds(5)),
+            "SIGUSR1 has its default effect and terminates the process")
         let lines = try String(contentsOfFile: log, encoding: .utf8).split(separator: "\n").map(String.init)
         #expect(lines.contains { $0.contains("0 -> /dev/null") })
         #expect(lines.count { $0.hasSuffix(log) } == 2, "standard output and error: \(lines)")

@@ -57,7 +57,9 @@ import Testing
     @Test(arguments: ["evil.example", "evil.example:8000", "127.0.0.1.evil.example", "EVIL.example.:80", "1.2.3.com"])
     func dnsRebindingHostIsRejectedOnLoopback(host: String) async {
         #expect(await Self.status(.get, host: host) == 421)
-        #expect(await Self.status(.get, host: host, listeningOn: "0.0.0.0") == nil, "a server on all interfaces accepts any host name")
+        #expect(
+            await Self.status(.get, host: host, listeningOn: "0.0.0.0") == nil,
+            "a server on all interfaces accepts any host name")
     }
 
     @Test(arguments: [

@@ -15,7 +15,9 @@ extension ProcessTests {
                 let response = try await entryNode.send(
                     .put, "/api/nodes/\(other.name)/log-level", body: #"{"level": "trace", "for": 60}"#)
                 #expect(response.status == 200, "\(response.problem)")
-                try await cluster.waitUntil("the node logs the change") { try logContents().contains("log level changed") }
+                try await cluster.waitUntil("the node logs the change") {
+                    try logContents().contains("log level changed")
+                }
                 let rejected = try await entryNode.send(
                     .put, "/api/nodes/\(other.name)/log-level", body: #"{"level": "loud"}"#)
                 #expect(rejected.status == 422)

@@ -47,7 +47,8 @@ extension ProcessTests {
                 let problem = try rejection.decoded(as: ProblemDocument.self)
                 #expect(problem.detail.contains("node-1"), "the message names the node: \(problem.detail)")
                 #expect(
-                    problem.detail.contains(node.dataDirectory), "the message names the full directory: \(problem.detail)")
+                    problem.detail.contains(node.dataDirectory),
+                    "the message names the full directory: \(problem.detail)")
                 // All accepted tasks must still run.
                 let done = try await cluster.awaitOutcomes(of: queued + [running.id])
                 #expect(done.allSatisfy { $0.status == "completed" })
@@ -109,7 +110,8 @@ extension ProcessTests {
                 let ballast = disk.hostPath + "/ballast"
                 try Data(count: try disk.freeBytes - (8 << 20)).write(to: URL(filePath: ballast))
                 var ids: [TaskID] = []
-                try await cluster.waitUntil("another node owns the tasks submitted to this node", within: .seconds(60)) {
+                try await cluster.waitUntil("another node owns the tasks submitted to this node", within: .seconds(60))
+                {
                     let accepted = try await node.send(.post, "/api/tasks", body: Self.largeTask)
                         .document(as: AcceptedDocument.self)
                     ids.append(accepted.id)

@@ -38,7 +38,9 @@ extension ProcessTests {
                     try await cluster.waitUntil("the program is running on another node") { startedPIDs().count == 2 }
                     let other = try #require(cluster.nodes.first { $0.name != worker })
                     _ = try await other.send(.delete, "/api/tasks/\(id)")
-                    try await cluster.waitUntil("the program has also exited on the other node") { !isRunning(startedPIDs()[1]) }
+                    try await cluster.waitUntil("the program has also exited on the other node") {
+                        !isRunning(startedPIDs()[1])
+                    }
                     #expect(try await cluster.awaitOutcomes(of: [id], from: [other]).first?.status == "cancelled")
                 }
             } catch {

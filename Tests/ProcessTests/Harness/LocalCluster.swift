@@ -232,7 +232,8 @@ struct LocalCluster: Sendable {
         }
         guard !isHealthy else { return }
         let details = lastReports.sorted { $0.key < $1.key }.map { "\n  \($0.key): \($0.value)" }.joined()
-        throw HarnessError("timed out after \(timeout) waiting for \(names) to form one healthy cluster; last status:\(details)")
+        throw HarnessError(
+            "timed out after \(timeout) waiting for \(names) to form one healthy cluster; last status:\(details)")
     }
 
     /// Waits until the node reports exactly one warning that contains all `parts`, such as a cause and its fix. With no

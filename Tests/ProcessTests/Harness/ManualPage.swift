@@ -68,7 +68,8 @@ struct ManualPage {
                 }
             }
         } else if !["text", "nginx", "haproxy", "vcl"].contains(block.language) {
-            throw HarnessError("line \(block.start): a code block must contain `$ ` commands, name a file, or be marked `text`")
+            throw HarnessError(
+                "line \(block.start): a code block must contain `$ ` commands, name a file, or be marked `text`")
         }
     }
 

@@ -114,7 +114,9 @@ extension ProcessTests {
                     _ = try await node.submit(Array(repeating: task(8, waiting), count: 20))
                 }
                 let busy = try await cluster.nodes[0].submit(json: task(7, running)).id
-                try await cluster.waitUntil("the task is running") { try await cluster.nodes[1].task(busy).status == "processing" }
+                try await cluster.waitUntil("the task is running") {
+                    try await cluster.nodes[1].task(busy).status == "processing"
+                }
 
                 func cancel(_ query: String) async throws -> CancelledDocument {
                     let response = try await cluster.nodes[1].send(.delete, "/api/tasks?\(query)")

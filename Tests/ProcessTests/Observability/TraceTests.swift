@@ -31,7 +31,9 @@ extension ProcessTests {
                 let owner = cluster.nodes[0]
                 if !ownerDies {
                     _ = try await owner.submit("sleep", #"{"seconds": 20, "count_file": "other.txt"}"#)
-                    try await cluster.waitUntil("the node's slot is occupied") { try !cluster.runs(in: "other.txt").isEmpty }
+                    try await cluster.waitUntil("the node's slot is occupied") {
+                        try !cluster.runs(in: "other.txt").isEmpty
+                    }
                 }
                 let id = try await owner.submit(
                     json: """

@@ -136,7 +136,9 @@ extension ProcessTests {
                 // The restarted node reads from its disk that tokens are required, without contacting any peer.
                 try await third.kill()
                 try third.start()
-                try await cluster.waitUntil("the node is listening") { try await status(third, "/livez", as: nil) == 200 }
+                try await cluster.waitUntil("the node is listening") {
+                    try await status(third, "/livez", as: nil) == 200
+                }
                 #expect(try await status(third, "/health", as: nil) == 401)
                 #expect(try await status(third, "/api/tasks", as: token) == 503)
 

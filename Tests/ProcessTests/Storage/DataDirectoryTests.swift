@@ -138,7 +138,8 @@ extension ProcessTests {
                 let log = try contents(node.log).dropFirst(before)
                 let text = String(decoding: log, as: UTF8.self)
                 let isLogged = text.contains(URL(filePath: segment).lastPathComponent)
-                #expect(isLogged == (tail != .zeros), "the output reports the truncated bytes, excluding padding:\n\(text)")
+                #expect(
+                    isLogged == (tail != .zeros), "the output reports the truncated bytes, excluding padding:\n\(text)")
                 let tasks = try await cluster.awaitOutcomes(of: ids)
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.result?.text == #""kept""# })
             }

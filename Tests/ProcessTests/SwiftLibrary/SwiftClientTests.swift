@@ -209,7 +209,9 @@ extension ProcessTests {
                         #expect(try await task.result() == index)
                     }
                     #expect(try await client.submit(Photo(takenAt: .distantPast)).result().seenAt == .distantPast)
-                    try await cluster.waitUntil("all tasks have finished") { calls.withLock { $0.reduce(0, +) } >= rows.count }
+                    try await cluster.waitUntil("all tasks have finished") {
+                        calls.withLock { $0.reduce(0, +) } >= rows.count
+                    }
                     reportMeasurement("\(rows.count) tasks in \(calls.withLock { $0 })")
                     #expect(calls.withLock { $0.count } < rows.count / 5)
                     // This exceeds the limit of tasks per request.

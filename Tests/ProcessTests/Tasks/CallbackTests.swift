@@ -55,7 +55,9 @@ extension ProcessTests {
                     deliveries.allSatisfy {
                         $0.message.type == "task.completed" && $0.message.data.status == "completed"
                     })
-                #expect(Set(deliveries.map(\.id)).count == ids.count, "each outcome has one message, whichever node sent it")
+                #expect(
+                    Set(deliveries.map(\.id)).count == ids.count, "each outcome has one message, whichever node sent it"
+                )
                 // On every node, the task document contains the ID of the webhook message.
                 for (position, id) in ids.enumerated() where position % 20 == 0 {
                     let callback = try #require(try await others[position % 2].task(id).callback)

@@ -263,7 +263,9 @@ extension ProcessTests {
                 try await fixture.awaitWorkers()
                 let ids = try await fixture.cluster.nodes[0].submit(
                     Array(repeating: WorkerFixture.taskJSON(0.5), count: 12))
-                try await fixture.cluster.waitUntil("the worker is running a task") { try fixture.events.count { !$0.isEnd } > 3 }
+                try await fixture.cluster.waitUntil("the worker is running a task") {
+                    try fixture.events.count { !$0.isEnd } > 3
+                }
                 worker.signal(SIGTERM)
                 #expect(try await exitCode(of: worker, within: .seconds(20)) == 0)
                 let events = try fixture.events

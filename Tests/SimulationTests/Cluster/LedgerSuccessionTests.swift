@@ -45,7 +45,9 @@ import Testing
             }
             #expect(isReady, "each node has a ledger of its own, round \(round)")
         }
-        #expect(try #require(view()).ledgers.count <= 3 + 2 + 1, "one ledger for each of three nodes, plus the spare ledgers")
+        #expect(
+            try #require(view()).ledgers.count <= 3 + 2 + 1,
+            "one ledger for each of three nodes, plus the spare ledgers")
         #expect(received.reasons.contains { $0.contains("the ledger of former member n") }, "\(received.reasons)")
         cluster.world.run(for: .seconds(5))
         let statuses = cluster.statuses(at: 0)

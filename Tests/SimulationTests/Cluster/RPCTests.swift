@@ -18,7 +18,9 @@ import Testing
     ) throws -> Value {
         let received = ResponseBox<Value>()
         cluster.world.nodes[0].call({ service in
-            guard let service = service as? NodeService else { preconditionFailure("expected a call that the node serves") }
+            guard let service = service as? NodeService else {
+                preconditionFailure("expected a call that the node serves")
+            }
             return await request(service.node)
         }) { received.value = $0 }
         cluster.world.run(until: { received.value != nil }, atMost: .seconds(15))

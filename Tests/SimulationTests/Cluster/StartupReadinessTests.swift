@@ -27,7 +27,9 @@ import Testing
         let cluster = try Self.makeClusterWithReplacedNode(isProbed: true)
         func reason() throws -> String? { try cluster.call(at: 3) { [await $0.health.rollingRestartBlocker()] }[0] }
         #expect(try reason()?.contains("the cluster is re-replicating") == true)
-        #expect(try cluster.call(at: 3) { [await $0.health.notReadyReason()] } == [nil], "the node accepts tasks in the meantime")
+        #expect(
+            try cluster.call(at: 3) { [await $0.health.notReadyReason()] } == [nil],
+            "the node accepts tasks in the meantime")
         for _ in 0..<60 where try reason() != nil { cluster.world.run(for: .seconds(1)) }
         #expect(try reason() == nil)
 

@@ -144,7 +144,8 @@ import Testing
         let survivor = try #require(cluster.world.nodes.firstIndex { !holders.contains($0.name) })
         cluster.world.run(for: .seconds(30))
         guard case .unavailable(let reason)? = lookUpTask(task.id, at: survivor) else {
-            Issue.record("expected the task to be unavailable, got \(String(describing: lookUpTask(task.id, at: survivor)))")
+            Issue.record(
+                "expected the task to be unavailable, got \(String(describing: lookUpTask(task.id, at: survivor)))")
             return
         }
         #expect(reason.contains("5000-byte result") && holders.allSatisfy { reason.contains($0.rawValue) }, "\(reason)")

@@ -26,7 +26,9 @@ import Testing
     ) throws -> (response: Value, isCommitted: Bool) {
         let received = ResponseBox<Value>()
         cluster.world.nodes[0].call({ service in
-            guard let service = service as? NodeService else { preconditionFailure("expected a call that the node serves") }
+            guard let service = service as? NodeService else {
+                preconditionFailure("expected a call that the node serves")
+            }
             return await request(service)
         }) { received.value = $0 }
         cluster.world.run(until: { received.value != nil }, atMost: .seconds(15))

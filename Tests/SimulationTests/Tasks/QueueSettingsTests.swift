@@ -164,7 +164,9 @@ import Testing
     @Test func maxLengthIsClusterWide() throws {
         let cluster = Self.makeCluster(34)
         try Self.changeQueueSettings(cluster, at: 0, "mail", .maxLength(10), .isPaused(true))
-        #expect(Self.submit(cluster, at: 1, 8, queue: "mail").count == 8, "the other nodes have capacity when this node has none")
+        #expect(
+            Self.submit(cluster, at: 1, 8, queue: "mail").count == 8,
+            "the other nodes have capacity when this node has none")
         #expect(Self.submit(cluster, at: 2, 5, queue: "mail").count == 2)
         #expect(Self.submit(cluster, at: 0, 1, queue: "mail").isEmpty)
         #expect(Self.submit(cluster, at: 0, 3, queue: "other").count == 3)

@@ -357,7 +357,8 @@ extension LedgerSimulation {
     private func checkFencingDelay(of assignment: Assignment, at node: Int) {
         guard let fencedUntil = nodes[node].fencingDeadlines[assignment.ledger], now < fencedUntil else { return }
         recordViolation(
-            "\(assignment.id) of \(assignment.ledger) was started or granted by \(nodes[node].name) during its fencing delay")
+            "\(assignment.id) of \(assignment.ledger) was started or granted by \(nodes[node].name) during its fencing delay"
+        )
     }
 
     private func sendReplicationMessage(

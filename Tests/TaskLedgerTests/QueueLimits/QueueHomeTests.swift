@@ -143,7 +143,8 @@ import Testing
         #expect(harness.requestCredits("a", wanted: 4, held: [1: 0]).map(\.credits) == [1])
         // Node b has left. Its ledger first has no primary, and then node a takes it over.
         harness.install(concurrency: 4, ledgers: [1], members: ["a"])
-        #expect(harness.requestCredits("a", wanted: 4, held: [1: 1]).isEmpty, "tasks of b may still be running on thieves")
+        #expect(
+            harness.requestCredits("a", wanted: 4, held: [1: 1]).isEmpty, "tasks of b may still be running on thieves")
         harness.install(concurrency: 4, ledgers: [1, 2], term: 2, members: ["a"])
         #expect(harness.requestCredits("a", wanted: 4, held: [1: 1, 2: 1]).map(\.credits).last == 2)
         harness.install(concurrency: 4, ledgers: [1], term: 2, listed: [1], members: ["a"])
@@ -188,7 +189,8 @@ import Testing
         #expect(harness.owner.readyCount == 1)
         let request = try #require(harness.owner.takeCreditRequests(spare: 3, at: harness.now).first)
         #expect(request.wanted == 3 && request.leaseCounts == [.init(ledger: Sample.ledger, count: 0)])
-        #expect(harness.owner.takeCreditRequests(spare: 3, at: harness.now).isEmpty, "the request waits for the response")
+        #expect(
+            harness.owner.takeCreditRequests(spare: 3, at: harness.now).isEmpty, "the request waits for the response")
         #expect(harness.runTurn().starts.count == 1, "the task of the other queue")
         harness.owner.receive(
             CreditGrant(number: request.number, credits: 2), of: "q", number: request.number, sent: harness.now,

@@ -229,10 +229,14 @@ import Testing
         for tail in Self.adoptionBatches(of: copy, tasks: 100) {
             harness.owner.adopt(tail, into: ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         }
-        #expect(harness.status(Sample.task(25)) == .pending && harness.status(Sample.task(5)) == nil, "no client received an acknowledgment")
+        #expect(
+            harness.status(Sample.task(25)) == .pending && harness.status(Sample.task(5)) == nil,
+            "no client received an acknowledgment")
         let failure = try #require(harness.task(Sample.task(1))?.failure)
         #expect(failure.type == "replaced" && failure.message.contains("\(Sample.task(21))"))
-        #expect(harness.owner.task(Sample.task(2))?.result == .inline([7]), "the task has finished, and a client may request its outcome")
+        #expect(
+            harness.owner.task(Sample.task(2))?.result == .inline([7]),
+            "the task has finished, and a client may request its outcome")
         #expect(harness.status(Sample.task(3)) == .pending, "there is no other one")
         harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microseconds: 1)
         #expect(harness.status(Sample.task(11)) == .cancelled && harness.status(Sample.task(12)) == .cancelled)
@@ -304,7 +308,8 @@ import Testing
         while !orphan.isDone {
             items += orphan.nextItems(of: copy, tasks: 500, within: .unlimited, at: Sample.timestamp)
         }
-        #expect(items.map(\.events.count) == [119, 1], "the workflow with its 118 outcomes, and one standalone outcome")
+        #expect(
+            items.map(\.events.count) == [119, 1], "the workflow with its 118 outcomes, and one standalone outcome")
         #expect(items[0].events.reduce(0) { $0 + $1.cost } < Limits.frameBytes * 3 / 4)
         let harness = OwnerHarness()
         let tail = items[0].events.map { LedgerEntry(position: copy.last, event: $0) }

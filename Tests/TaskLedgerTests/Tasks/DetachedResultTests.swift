@@ -100,7 +100,8 @@ struct DetachedResultTests {
         let copy = try #require(deposed)
         harness.install(view: 2, term: 2, copy: copy)
         #expect(
-            harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed, "the inherited entries are not committed yet"
+            harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed,
+            "the inherited entries are not committed yet"
         )
         harness.commitPendingEntries()
         #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .obsolete)

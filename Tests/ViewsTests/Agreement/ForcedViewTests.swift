@@ -29,7 +29,9 @@ import Testing
             #expect(ViewPlanner.mayForce(after: Self.view, observed) == mayForce, "case \(index)")
         }
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a")])
-        #expect(!ViewPlanner.mayForce(after: two, observations(alive: "a", Self.goneNode("b"))), "two voters follow different rules")
+        #expect(
+            !ViewPlanner.mayForce(after: two, observations(alive: "a", Self.goneNode("b"))),
+            "two voters follow different rules")
     }
 
     @Test func forcedViewKeepsLedgersWhoseReplicasMayReturn() throws {
@@ -151,7 +153,8 @@ import Testing
         #expect(ViewPlanner.next(after: bare, observed) == nil)
         observed = observations(alive: "abc")
         observed.tieMarker = 8
-        #expect(try #require(ViewPlanner.next(after: marked, observed)).tieMarker == nil, "three voters need no tiebreaker")
+        #expect(
+            try #require(ViewPlanner.next(after: marked, observed)).tieMarker == nil, "three voters need no tiebreaker")
         for view in [marked, bare] { try view.validate() }
     }
 

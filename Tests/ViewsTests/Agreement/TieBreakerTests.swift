@@ -35,7 +35,9 @@ import Testing
         #expect(try harness.completeFirstQuery(effects, "mark") == [.changed])
         let mark = try #require(harness.tieBreaker.availableMarker(at: harness.now))
         let checks = harness.handle(.installed(Self.viewWithMarker(mark: mark), isVoter: true))
-        #expect(checks.queries.map(\.name) == [name("mark"), name("missing")], "writes a new marker, and checks the installed one")
+        #expect(
+            checks.queries.map(\.name) == [name("mark"), name("missing")],
+            "writes a new marker, and checks the installed one")
         for query in checks.queries { #expect(try harness.handle(.queryCompleted(query, name("mark"))).count <= 1) }
         #expect(!harness.tieBreaker.isMarkerLost)
         return (harness, mark)

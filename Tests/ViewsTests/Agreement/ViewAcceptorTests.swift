@@ -169,7 +169,8 @@ enum Example {
             record: Example.record(promised: two, accepted: (two, Example.next)),
             body: .propose(two, Example.other), expectedSummary: "b two proposals", promised: two, accepted: two),
         Case(
-            title: "higher propose replaces the accepted one", record: Example.record(promised: two, accepted: (two, Example.next)),
+            title: "higher propose replaces the accepted one",
+            record: Example.record(promised: two, accepted: (two, Example.next)),
             from: "c", body: .propose(three, Example.other), expectedSummary: "c:accepted 3.c", promised: three,
             accepted: three),
         Case(

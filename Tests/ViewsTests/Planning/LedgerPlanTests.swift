@@ -49,7 +49,8 @@ import Testing
             observed: observations(alive: "bcd", observedNode(member("a", generation: 2))),
             expected: "L1.2 a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "with equal logs, the node with the fewest ledgers wins", before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
+            title: "with equal logs, the node with the fewest ledgers wins",
+            before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
             observed: observations(alive: "bcd", observedNode(a, .gone)), expected: "L1.2 c+b L2.4 b L3.1 c L4.1 d"),
         Case(
             title: "the longest log wins", before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
@@ -64,7 +65,8 @@ import Testing
             observed: observations(alive: "bcd", observedNode(a, draining: true)),
             expected: "L1.2 b+a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "a draining node without another replica waits", before: [ledger(1, "a")] + defaultLedgers.dropFirst(),
+            title: "a draining node without another replica waits",
+            before: [ledger(1, "a")] + defaultLedgers.dropFirst(),
             observed: observations(alive: "bcd", observedNode(a, draining: true)),
             expected: "L1.1 a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(

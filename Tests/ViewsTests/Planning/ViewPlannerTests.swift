@@ -26,7 +26,8 @@ import Testing
             title: "unknown suspects are not added", members: "a", voters: "a",
             observed: observations(alive: "a", observedNode(member("b"), .suspect)), expected: nil),
         Case(
-            title: "two members: both vote", members: "a", voters: "a", observed: observations(alive: "ab"), expected: ("ab", "ab")),
+            title: "two members: both vote", members: "a", voters: "a", observed: observations(alive: "ab"),
+            expected: ("ab", "ab")),
         Case(
             title: "a member that the observer cannot reach does not become a voter", members: "ab", voters: "a",
             observed: observations(alive: "a", observedNode(member("b"), linked: false)), expected: nil),
@@ -37,7 +38,8 @@ import Testing
             title: "three members: all vote", members: "ab", voters: "ab", observed: observations(alive: "abc"),
             expected: ("abc", "abc")),
         Case(
-            title: "four members: the current voters stay", members: "abc", voters: "abc", observed: observations(alive: "0abc"),
+            title: "four members: the current voters stay", members: "abc", voters: "abc",
+            observed: observations(alive: "0abc"),
             expected: ("0abc", "abc")),
         Case(
             title: "six members: five vote", members: "abcde", voters: "abcde", observed: observations(alive: "0abcde"),

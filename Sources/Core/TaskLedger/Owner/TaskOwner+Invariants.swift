@@ -37,20 +37,27 @@ extension TaskOwner {
                 }
             }
             if queued != owned.readyCountByQueue {
-                return "the ready queue records \(owned.readyCountByQueue) tasks of \(owned.primary.id), but a recount gives \(queued)"
+                return
+                    "the ready queue records \(owned.readyCountByQueue) tasks of \(owned.primary.id), but a recount gives \(queued)"
             }
             if let violation = owned.retention.firstViolation(in: owned) ?? timerViolation(in: owned) {
                 return violation
             }
             if owned.fencedUntil == nil { unfenced.merge(queued, uniquingKeysWith: +) }
             if depth != state.queues.statusCounts {
-                return "statusCountsByQueue of \(owned.primary.id) is \(state.queues.statusCounts), but a recount gives \(depth)"
+                return
+                    "statusCountsByQueue of \(owned.primary.id) is \(state.queues.statusCounts), but a recount gives \(depth)"
             }
             if open != state.usage.unfinishedCount {
-                return "unfinishedCount of \(owned.primary.id) is \(state.usage.unfinishedCount), but a recount gives \(open)"
+                return
+                    "unfinishedCount of \(owned.primary.id) is \(state.usage.unfinishedCount), but a recount gives \(open)"
             }
-            if cost != state.usage.cost { return "cost of \(owned.primary.id) is \(state.usage.cost), but a recount gives \(cost)" }
-            if leased.sorted() != state.leased { return "the leased set of \(owned.primary.id) is wrong: \(state.leased)" }
+            if cost != state.usage.cost {
+                return "cost of \(owned.primary.id) is \(state.usage.cost), but a recount gives \(cost)"
+            }
+            if leased.sorted() != state.leased {
+                return "the leased set of \(owned.primary.id) is wrong: \(state.leased)"
+            }
         }
         if unfenced != scheduler.readyCountByQueue {
             return "readyCountByQueue is \(scheduler.readyCountByQueue), but a recount gives \(unfenced)"
@@ -108,7 +115,10 @@ extension TaskOwner {
                     running[record.id] = owned.primary.id
                 }
             }
-            if running != gate.running { return "\(gate.running.count) tasks of \(type) are recorded as running, but a recount gives \(running.count)" }
+            if running != gate.running {
+                return
+                    "\(gate.running.count) tasks of \(type) are recorded as running, but a recount gives \(running.count)"
+            }
         }
         return nil
     }

@@ -153,7 +153,8 @@ struct DependencyTests {
             steps.append(takeParentsToPoll(harness))
         }
         #expect(steps.allSatisfy { $0.count <= 3 } && steps.count < 10)
-        #expect(steps.flatMap(\.self).sorted() == Array(parents.dropFirst()), "the unknown dependency has its own timeout")
+        #expect(
+            steps.flatMap(\.self).sorted() == Array(parents.dropFirst()), "the unknown dependency has its own timeout")
         #expect(!harness.owner.parents.isRescanning)
         harness.now = harness.now + Limits.parentNotFoundRetryInterval
         #expect(takeParentsToPoll(harness) == [parents[0]])

@@ -86,7 +86,8 @@ import Testing
         #expect(cause.cause == "card expired" && cause.version == nil && cause.trace == Self.traceback)
         #expect(cause.location?.text == "shop/pay.py:88 in charge")
         #expect(
-            cause.group(of: "pay") == parseCause(Self.apusFormat).group(of: "pay"), "a newer library version creates no new group"
+            cause.group(of: "pay") == parseCause(Self.apusFormat).group(of: "pay"),
+            "a newer library version creates no new group"
         )
         let installed = parseCause(Self.traceback.replacing("/srv/app/", with: "/srv/venv/site-packages/"))
         #expect(installed.location?.text == "bank/api.py:301 in call")

@@ -52,7 +52,9 @@ import Testing
         #expect(harness.node.owner.firstInvariantViolation() == nil)
         try Self.finishWorkflow(harness, last)
         for _ in 0..<5 { _ = harness.node.isDrained() }
-        #expect(harness.node.owner.ledgers[0].primary.state.tasks.isEmpty, "the tasks are evicted once the workflow is stored")
+        #expect(
+            harness.node.owner.ledgers[0].primary.state.tasks.isEmpty,
+            "the tasks are evicted once the workflow is stored")
         #expect(harness.node.owner.ledgers[0].retention.retainedSteps.isEmpty)
     }
 

@@ -29,7 +29,8 @@ import Testing
         #expect(plan.nextResult(at: Self.instant(seconds: 255)) { [] } == all[1])
         #expect(plan.nextResult(at: Self.instant(seconds: 600)) { [] } == all[2])
         #expect(
-            plan.nextResult(at: Self.instant(seconds: 600)) { all } == all[0], "the next scrub is due and starts immediately"
+            plan.nextResult(at: Self.instant(seconds: 600)) { all } == all[0],
+            "the next scrub is due and starts immediately"
         )
     }
 
@@ -43,7 +44,9 @@ import Testing
         #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[0])
         plan.markSuspect(all[1])
         #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1])
-        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1], "the result keeps its position in the pass")
+        #expect(
+            plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1],
+            "the result keeps its position in the pass")
         #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == nil)
     }
 
