@@ -77,7 +77,7 @@ extension ProcessTests {
             let discarded = tasks.reduce(0) { $0 + Int($1.duplicatesDiscarded) }
             reportMeasurement(
                 "chaos: \(load.accepted.count) accepted, lost \(lost.count), "
-                    + "two outcomes \(load.contradictions.count), run again \(repeated) (each after its node was hit), duplicates discarded \(discarded), "
+                    + "two outcomes \(load.contradictions.count), reruns \(repeated) (each after a fault on its node), duplicates discarded \(discarded), "
                     + "view \(documents.view.number)")
             #expect(documents.lost == 0)
         }

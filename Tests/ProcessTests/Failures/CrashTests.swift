@@ -41,7 +41,7 @@ extension ProcessTests {
                     .compactMap(\.startedAt?.milliseconds).filter { $0 >= failover }
                 let first = try #require(starts.min(), "no task of the dead node ran after the failover")
                 reportMeasurement(
-                    "kill -9 of one of 3 nodes: takeover after \(failover - killedAt) ms, first start of its tasks elsewhere "
+                    "kill -9 of one of 3 nodes: failover after \(failover - killedAt) ms, first start of its tasks elsewhere "
                         + "after \(first - killedAt) ms; \(document.recovered) tasks recovered")
                 #expect(first - killedAt < 1000)
                 #expect(document.recovered > 0)
@@ -64,7 +64,7 @@ extension ProcessTests {
             let again = byTask.values.filter { $0.count { $0.node != victim } > 1 }
             #expect(again.isEmpty, "run by survivors more than once: \(again.prefix(3))")
             #expect(Set(runs.map { "\($0.task) \($0.token)" }).count == runs.count, "a token was used twice")
-            reportMeasurement("tasks that the killed node had begun and that were run again: \(runs.count - ids.count)")
+            reportMeasurement("tasks that the killed node had started and that were rerun: \(runs.count - ids.count)")
         }
 
         /// Repeatedly measures the time from `kill -9` until one of the victim's tasks starts on another node.
@@ -88,7 +88,7 @@ extension ProcessTests {
                 let worst = starts.last ?? .max
                 reportMeasurement(
                     "crash to runnable over \(kills) kills: median \(median) ms, worst \(worst) ms (\(starts)); "
-                        + "takeover: median \(failovers[failovers.count / 2]) ms, worst \(failovers.last ?? .max) ms")
+                        + "failover: median \(failovers[failovers.count / 2]) ms, worst \(failovers.last ?? .max) ms")
                 // These bounds allow for a busy machine. The actual times are printed above.
                 #expect(median < 600)
                 #expect(worst < 2000)

@@ -65,7 +65,7 @@ extension ProcessTests {
                     return true
                 }
                 reportMeasurement(
-                    "tasks are taken again \(formatDuration(ContinuousClock.now - startTime)) after there is room")
+                    "tasks are accepted again \(formatDuration(ContinuousClock.now - startTime)) after space is freed")
                 _ = try await cluster.awaitOutcomes(of: more)
 
                 try await node.kill()

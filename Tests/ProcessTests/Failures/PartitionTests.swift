@@ -42,7 +42,8 @@ extension ProcessTests {
                     let headers = try await Curl.headers(of: node.url + "/api/tasks", posting: Self.task)
                     #expect(headers["retry-after"].flatMap { Int($0) } ?? 0 > 0, "\(headers)")
                     reportMeasurement(
-                        "\(node.name), alone, refuses after \(formatDuration(ContinuousClock.now - startTime))")
+                        "the isolated node \(node.name) rejects tasks after \(formatDuration(ContinuousClock.now - startTime))"
+                    )
                     return
                 }
                 guard ContinuousClock.now - startTime < timeout else {
@@ -248,7 +249,7 @@ extension ProcessTests {
             ("10 % loss", LinkConditions(loss: 0.1)),
             ("100 ms delay", LinkConditions(delay: .milliseconds(100))),
             (
-                "delays of 0 to 60 ms that reorder, 10 % twice",
+                "reordering delays of 0 to 60 ms, 10 % duplicates",
                 LinkConditions(jitter: .milliseconds(60), duplication: 0.1)
             ),
         ]
@@ -293,7 +294,7 @@ extension ProcessTests {
                 let starts = tasks.filter { $0.worker != victim.name }.compactMap(\.startedAt?.milliseconds)
                 let first = try #require(starts.filter { $0 >= failover }.min())
                 reportMeasurement(
-                    "a pulled cable: takeover after \(failover - pulledAt) ms, first start of its tasks elsewhere "
+                    "unplugged cable: failover after \(failover - pulledAt) ms, first start of its tasks elsewhere "
                         + "after \(first - pulledAt) ms")
                 #expect(first - pulledAt < 5000)
                 try await network.plug(2)

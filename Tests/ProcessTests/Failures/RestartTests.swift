@@ -58,7 +58,7 @@ extension ProcessTests {
 
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: returning, within: .seconds(90))
                 reportMeasurement(
-                    "\(scenario): \(ids.count) tasks, \(before.count) begun before kill -9 of all, the others complete "
+                    "\(scenario): \(ids.count) tasks, \(before.count) started before kill -9 of all nodes, the others complete "
                         + "\(formatDuration(ContinuousClock.now - startTime)) after the restart")
                 #expect(tasks.count == ids.count)
                 let others = tasks.filter { $0.status != "completed" }

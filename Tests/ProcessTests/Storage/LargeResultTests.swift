@@ -68,7 +68,7 @@ extension ProcessTests {
                         (try? await hasTwoReplicas(among: others, of: id)) ?? false
                     }
                     reportMeasurement(
-                        "after a holder's death two nodes keep it again: \(formatDuration(ContinuousClock.now - startTime))"
+                        "the result has two replicas again \(formatDuration(ContinuousClock.now - startTime)) after a holder died"
                     )
                     _ = try await expectCompleteResult(id, from: others)
                     try victim.start()
@@ -122,7 +122,8 @@ extension ProcessTests {
                     return copies == [intact, intact]
                 }
                 reportMeasurement(
-                    "a damaged copy was replaced \(formatDuration(ContinuousClock.now - startTime)) after it was read")
+                    "a damaged replica was replaced \(formatDuration(ContinuousClock.now - startTime)) after it was read"
+                )
                 _ = try await expectCompleteResult(id, from: cluster.nodes)
             }
         }

@@ -232,7 +232,7 @@ extension ProcessTests {
                     process.signal(SIGTERM)
                     #expect(try await exitCode(of: process, within: .seconds(20)) == 0)
                 } catch {
-                    print("-- what the package said\n" + logExcerpt(of: directory + "/user.log", 30))
+                    print("-- output of the package\n" + logExcerpt(of: directory + "/user.log", 30))
                     try await supervisor.tearDown()
                     throw error
                 }

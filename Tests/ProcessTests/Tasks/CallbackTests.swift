@@ -48,7 +48,8 @@ extension ProcessTests {
                 try await cluster.waitUntil("all callbacks are delivered", within: .seconds(60)) {
                     Set(receiver.deliveries.map(\.message.data.id)) == Set(ids)
                 }
-                reportMeasurement("200 callbacks told \(ContinuousClock.now - startTime) after their receiver had come")
+                reportMeasurement(
+                    "200 callbacks delivered \(ContinuousClock.now - startTime) after their receiver started")
                 let deliveries = receiver.deliveries
                 #expect(receiver.violations == [])
                 #expect(

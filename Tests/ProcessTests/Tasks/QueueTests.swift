@@ -123,7 +123,7 @@ extension ProcessTests {
                     for (quantile, reported) in [(0.5, reported.p50), (0.95, reported.p95), (0.99, reported.p99)] {
                         let exact = sorted[Int((quantile * Double(sorted.count)).rounded(.up)) - 1]
                         reportMeasurement(
-                            "\(name), \(quantile): the queue tells \(reported ?? -1) s, its tasks \(exact) s")
+                            "\(name), \(quantile): the queue reports \(reported ?? -1) s, its tasks \(exact) s")
                         // The sketch has a relative error of 1/16. Task timestamps are whole milliseconds and can come
                         // from two nodes.
                         #expect(abs((reported ?? -1) - exact) <= exact * 0.08 + 0.02, "\(name) \(quantile)")

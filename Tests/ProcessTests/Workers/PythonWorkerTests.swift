@@ -133,7 +133,7 @@ extension ProcessTests {
                 #expect(!interrupted.isEmpty && Set(reruns.map(\.task)) == interrupted)
                 let latest = try #require(reruns.map(\.at).max()) - killedAt
                 reportMeasurement(
-                    "what a killed worker had begins elsewhere after \(formatDuration(.seconds(latest), digits: 2)) at most"
+                    "a killed worker's tasks start elsewhere within \(formatDuration(.seconds(latest), digits: 2))"
                 )
                 // Tasks normally restart 5 s after the worker's connection closes. If the worker was connected to the
                 // killed node, no node sees the disconnect. The tasks then wait for the 30 s lease to expire, and

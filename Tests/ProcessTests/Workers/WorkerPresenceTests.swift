@@ -64,7 +64,7 @@ extension ProcessTests {
                 try await workers(nodes[2]).first { $0.name == "web-3-7f3a" }?.state == "silent"
             }
             reportMeasurement(
-                "a killed worker is told of as silent after \(formatDuration(.now - killTime, digits: 1))")
+                "a killed worker is reported as silent after \(formatDuration(.now - killTime, digits: 1))")
             #expect(ContinuousClock.now - killTime < .seconds(10))
 
             // The surviving worker leases a task, and other nodes report that task as running on the worker.

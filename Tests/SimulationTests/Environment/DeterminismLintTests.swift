@@ -18,7 +18,7 @@ import Testing
     /// Each forbidden pattern, with the recommended alternative.
     private static let forbidden: [(pattern: String, advice: String)] = [
         (#"Task\.sleep|Task\.yield"#, "wait by `Scheduler.schedule`"),
-        (#"ContinuousClock|SuspendingClock|clock_gettime|\bDate\("#, "ask the scheduler for the time"),
+        (#"ContinuousClock|SuspendingClock|clock_gettime|\bDate\("#, "get the time from the scheduler"),
         (
             #"SystemRandomNumberGenerator|\.random\(in:(?![^\n]*using:)|\.randomElement\(\)|\.shuffled\(\)"#,
             "draw from a `SeededGenerator`"

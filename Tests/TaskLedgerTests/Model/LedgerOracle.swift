@@ -91,7 +91,7 @@ struct LedgerOracle {
             if let fault = Self.tokenMismatch(entry.event) { return fault }
         }
         if committed > UInt64(self.committed[ledgerTerm.ledger]?.count ?? 0) {
-            return "\(ledgerTerm.ledger): term \(ledgerTerm.term) committed up to \(committed), which nobody wrote"
+            return "\(ledgerTerm.ledger): term \(ledgerTerm.term) committed up to \(committed), which no node wrote"
         }
         return nil
     }

@@ -97,7 +97,7 @@ extension LedgerSimulation {
         for ledger in authority.view.ledgers {
             guard let primary = index(of: ledger.primary.name), let copy = nodes[primary].owner.copy(of: ledger.id)
             else {
-                return "nobody serves \(ledger.id)"
+                return "no node serves \(ledger.id)"
             }
             if copy.state.usage.unfinishedCount > 0 {
                 return "\(copy.state.usage.unfinishedCount) tasks of \(ledger.id) are open"

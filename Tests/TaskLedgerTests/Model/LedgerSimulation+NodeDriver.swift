@@ -243,7 +243,7 @@ extension LedgerSimulation {
         runTurn(node)
         nodes[node].generation = max(nodes[node].generation + 1, UInt64(now.nanoseconds / 1_000_000))
         nodes[node].owner.rejoin(as: nodes[node].id)
-        log("\(nodes[node].id) comes back")
+        log("\(nodes[node].id) restarts")
         for other in nodes.indices where other != node { breakLink(node, other) }
         var effects: [LeaseEffect] = []
         nodes[node].holder.releaseHeldAssignments(into: &effects)

@@ -140,7 +140,7 @@ final class LedgerSimulation {
             handle(item.event)
             if isHealing, case .maintenance = item.event {
                 guard let pendingWork = firstUnsettledCondition() else { return nil }
-                if now > deadline { violation = "it does not settle: \(pendingWork)" }
+                if now > deadline { violation = "the cluster did not converge: \(pendingWork)" }
             }
         }
         return violation

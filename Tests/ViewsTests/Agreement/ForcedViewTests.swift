@@ -106,8 +106,8 @@ import Testing
         ("a jump that is too long", { $0.number += 1_000_000 }),
         ("a term that does not jump", { $0.ledgers[0].term = Term(5) }),
         ("a term that jumps further", { $0.ledgers[0].term = Term(1_000_005) }),
-        ("a new ledger where others may have made one", { view in view.ledgers.append(ledger(100, "a")) }),
-        ("no gap for ledgers", { $0.nextLedger = LedgerID(1028) }),
+        ("a new ledger with an ID that other nodes may have used", { view in view.ledgers.append(ledger(100, "a")) }),
+        ("no gap in the ledger IDs", { $0.nextLedger = LedgerID(1028) }),
         ("a replica that was not listed", { $0.ledgers[1].backups = [member("b").replica] }),
     ]
 

@@ -236,7 +236,7 @@ struct FenceCluster {
         case .permitRequest(let request, let from, let index):
             guard nodes[index].isUp else { return }
             let reply = makePermitReply(request, by: index)
-            log("\(nodes[index].name) says \(reply.verdict) to \(request.requester) in \(request.view)")
+            log("\(nodes[index].name) sends \(reply.verdict) to \(request.requester) in \(request.view)")
             send(.permitReply(reply, from: index, to: from, process: nodes[from].process), from: index, to: from)
         case .permitReply(let reply, let from, let index, let process):
             guard nodes[index].process == process else { return }
@@ -387,7 +387,7 @@ struct FenceCluster {
         nodes[index].machine = ViewAgreement(
             myself: nodes[index].member, record: record, installed: machine.installed,
             settings: Self.settings, seed: random.next())
-        log("\(nodes[index].id) comes back")
+        log("\(nodes[index].id) restarts")
         queue.add(.renewPermit(index, process: nodes[index].process), at: now)
     }
 

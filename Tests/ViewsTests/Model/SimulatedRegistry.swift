@@ -39,7 +39,7 @@ extension SimulatedCluster {
         for effect in effects {
             switch effect {
             case .query(let query):
-                log("\(nodes[index].name) asks the registry for \(query.key) as \(query.name)")
+                log("\(nodes[index].name) queries the registry for \(query.key) as \(query.name)")
                 queue.add(.registry(.request(query), of: index, process: process), at: now + registryDelay())
             case .granted(let number):
                 log("\(nodes[index].name) is given \(number)")

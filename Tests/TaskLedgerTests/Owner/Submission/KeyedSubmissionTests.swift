@@ -34,7 +34,7 @@ import Testing
 
     static let table: [(title: String, steps: [Step])] = [
         (
-            "the same request again, and another one",
+            "a repeated request, and a different request",
             [
                 Step(spec: makeSpec(key: "k"), expected: .accepted(Sample.task(0))),
                 Step(spec: makeSpec(key: "k"), expected: .repeated(Sample.task(0))),
@@ -43,7 +43,7 @@ import Testing
             ]
         ),
         (
-            "the key is free again when its time is up",
+            "the key is free again after it expires",
             [
                 Step(spec: makeSpec(key: "k", window: 1000), expected: .accepted(Sample.task(0))),
                 Step(spec: makeSpec(key: "k", body: 2), delayMilliseconds: 999, expected: .conflict(Sample.task(0))),
@@ -52,7 +52,7 @@ import Testing
             ]
         ),
         (
-            "its time counts from when the task may start",
+            "the key's lifetime starts when the task is due",
             [
                 Step(spec: makeSpec(key: "k", window: 1000, delay: 5000), expected: .accepted(Sample.task(0))),
                 Step(
@@ -69,7 +69,7 @@ import Testing
             ]
         ),
         (
-            "the same key with another ordering key is another key",
+            "the same key with a different ordering key is a different key",
             [
                 Step(spec: makeSpec(key: "k", order: "a"), expected: .accepted(Sample.task(0))),
                 Step(spec: makeSpec(key: "k", order: "b"), expected: .accepted(Sample.task(1))),
@@ -77,7 +77,7 @@ import Testing
             ]
         ),
         (
-            "ordering keys bind nothing",
+            "ordering keys create no bindings",
             [
                 Step(spec: makeSpec(order: "a"), expected: .accepted(Sample.task(0))),
                 Step(spec: makeSpec(order: "a"), expected: .accepted(Sample.task(1))),
