@@ -3,8 +3,8 @@ import ApusPrimitives
 /// Injects the faults of a plan, and heals them afterwards.
 ///
 /// Overlapping faults are reference-counted: a node that two faults keep down restarts when both have ended, and a
-/// network path works when no fault cuts it. Unless the plan has the `data-loss` option, no fault destroys the last intact
-/// replica of a ledger or the disks of a majority of the voters.
+/// network path works when no fault cuts it. Unless the plan has the `data-loss` option, no fault destroys the last
+/// intact replica of a ledger or the disks of a majority of the voters.
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class FaultInjector: @unchecked Sendable {

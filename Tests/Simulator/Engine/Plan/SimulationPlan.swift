@@ -3,9 +3,9 @@ import ApusPrimitives
 /// All faults and client operations of one run, drawn in advance from a seed. The same seed and forced options produce
 /// the same plan in every build.
 ///
-/// A run begins with the fault phase, which starts when the cluster has formed, or immediately with the `early` option.
-/// The times of faults and operations are relative to the start of that phase. All faults are then healed, and the
-/// cluster must recover during the healed phase.
+/// A run begins with the fault phase, which starts when the cluster has formed, or immediately with the `early-faults`
+/// option. The times of faults and operations are relative to the start of that phase. All faults are then healed, and
+/// the cluster must recover during the healed phase.
 package struct SimulationPlan: Sendable {
     package let seed: UInt64
     package let forced: [String: Int]
