@@ -31,7 +31,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case duplicating
     case reordering
     case reset
-    case refusing
+    case refusing = "firewall"
     case foreignNode = "foreign-node"
     case intruder
     // Clocks
