@@ -56,8 +56,9 @@ extension ResponseDocument {
 
 /// Declares one member of a `ResponseDocument`.
 ///
-/// The document's initializers must assign every field that is not optional. The compiler cannot check this, so reading
-/// or writing an unassigned field traps.
+/// The document's initializers must assign every field that is not optional. The compiler cannot check this.
+/// Reading an unassigned field traps. Writing it violates an invariant, and in production yields null, so that a wrong
+/// response cannot stop a node.
 ///
 /// The initializer and the accessors are not inlined, because a copy for every field would slow the build.
 @propertyWrapper public struct Field<Value: FieldValue>: Sendable {
@@ -143,7 +144,8 @@ extension Field: AnyField {
     }
 
     fileprivate func write(into object: inout JSONObjectWriter<MemberName>) {
-        let value = wrappedValue
+        invariant(storage.value != nil, "field \(name) was not assigned")
+        guard let value = storage.value else { return object.put(MemberName(stringValue: name)) { $0.writeNull() } }
         if whenNil == .omitted, value.isNil { return }
         guard let write = storage.declaration.write else { return object.put(MemberName(stringValue: name), value) }
         object.put(MemberName(stringValue: name)) { write(value, &$0) }
