@@ -205,8 +205,8 @@ func pointerSegment(for key: String) -> String {
     var segment = "/"
     for character in String(decoding: key.utf8.prefix(APILimits.quotedBytes), as: UTF8.self) {
         switch character {
-        case "~": segment += "~0"
-        case "/": segment += "~1"
+        case "~": segment.append("~0")
+        case "/": segment.append("~1")
         default: segment.append(character)
         }
     }

@@ -57,8 +57,8 @@ extension API {
         case .found(let task):
             document = TaskDocument(task)
             // The lease may have come from another node.
-            // Dropped: without the workflow, the caller gets 404 as for any other task.
             if !isParent, let root = task.spec.workflow?.workflow,
+                // Dropped: without the workflow, the caller gets 404 as for any other task.
                 let steps = try? await service.workflows.workflow(root).tasks
             {
                 isParent = steps.contains { child in

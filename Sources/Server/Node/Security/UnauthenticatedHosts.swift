@@ -22,7 +22,8 @@ final class UnauthenticatedHosts: Sendable {
 
 extension Call {
     static var unauthenticatedHosts: Call<Void, [String]> {
-        let host = Codec<String>({ $0.writeString($1) }, { try $0.readString(upTo: 255, "host") })
+        let host = Codec<String>(
+            { $0.writeString($1) }, { try $0.readString(upTo: Limits.unauthenticatedHostBytes, "host") })
         let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, "hosts")
         return .init(.tokenless, from: .members, .none, hosts, in: \.fence) { fence, _, _ in
             fence.node.tokenless.hosts(at: fence.node.now)
@@ -32,4 +33,5 @@ extension Call {
 
 extension Limits {
     fileprivate static let unauthenticatedHosts = 1000
+    fileprivate static let unauthenticatedHostBytes = 255
 }

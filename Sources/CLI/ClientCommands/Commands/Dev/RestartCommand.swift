@@ -35,10 +35,9 @@ struct RestartCommand: AsyncParsableCommand {
             let startTime = ContinuousClock.now
             let isMinority = 2 * state.nodes.count { $0.processStatus == .running } <= state.nodes.count
             do {
-                // Dropped: the progress count, which is not shown here.
                 try await nodes.waitUntilReady(
                     [node], within: isMinority ? Self.minorityReadyTimeout : Self.readyTimeout
-                ) { _ in }
+                ) { _ in }  // Dropped: the progress count, which is not shown here.
             } catch  where isMinority && node.processStatus == .running {
                 guard let reason = await ClusterClient.notReadyReason(of: node.url) else { throw error }
                 return try output.printNodeState(node, "\(started), but it is not ready: \(reason)")
