@@ -246,9 +246,9 @@ struct FileTests {
         try await withLoop { loop in
             let record = ValueCollector<[String]>()
             loop.execute {
-                loop.resolve("127.0.0.1") { record.append((try? $0.get()) ?? []) }
-                loop.resolve("localhost") { record.append((try? $0.get()) ?? []) }
-                loop.resolve("name.invalid") { result in
+                loop.resolveHost("127.0.0.1") { record.append((try? $0.get()) ?? []) }
+                loop.resolveHost("localhost") { record.append((try? $0.get()) ?? []) }
+                loop.resolveHost("name.invalid") { result in
                     guard case .failure(let error) = result else { return record.append(["found"]) }
                     record.append([error.description.contains("name.invalid") ? "failed" : "unnamed"])
                 }

@@ -5,11 +5,11 @@ struct SystemCertificatesTests {
     @Test func fallbackBundleIsUsedOnlyIfBuiltInBundleIsMissing() async throws {
         try await withTemporaryDirectory { directory in
             let (builtIn, missing, other) = (directory + "/built-in", directory + "/missing", directory + "/other")
-            #expect(SystemCertificates.bundle(replacing: builtIn, among: [missing, other]) == nil)
+            #expect(SystemCertificates.fallbackBundlePath(replacing: builtIn, among: [missing, other]) == nil)
             try DurableFile.replace(other, with: [1])
-            #expect(SystemCertificates.bundle(replacing: builtIn, among: [missing, other]) == other)
+            #expect(SystemCertificates.fallbackBundlePath(replacing: builtIn, among: [missing, other]) == other)
             try DurableFile.replace(builtIn, with: [1])
-            #expect(SystemCertificates.bundle(replacing: builtIn, among: [missing, other]) == nil)
+            #expect(SystemCertificates.fallbackBundlePath(replacing: builtIn, among: [missing, other]) == nil)
         }
     }
 }

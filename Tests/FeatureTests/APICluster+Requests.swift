@@ -48,7 +48,7 @@ extension APICluster {
 
     func stepID(_ ref: String, of workflow: String) throws -> String {
         let id = try #require(TaskID(workflow))
-        return try #require(try call { try? await $0.workflows.stepIDs([ref], of: id)[ref] }).description
+        return try #require(try callService { try? await $0.workflows.stepIDs([ref], of: id)[ref] }).description
     }
 
     /// Acts as a worker until no task is ready. Returns the ref of each task that ran, or its payload if it has no ref.
@@ -57,14 +57,14 @@ extension APICluster {
         var ran: [String] = []
         while true {
             world.run(for: .milliseconds(300))
-            let tasks = try lease()
+            let tasks = try leaseReadyTasks()
             guard !tasks.isEmpty else { return ran }
             for task in tasks {
                 var name = task.spec.workflow?.ref ?? String(decoding: task.spec.payload, as: UTF8.self)
                 if case .compensation? = task.spec.workflow?.role { name = "undo " + name }
                 ran.append(name)
                 let failure = TaskFailure(type: "test", message: "failed", isRetryable: false)
-                try finish(task.lease, failing.contains(name) ? .failed(failure) : .completed(Array("1".utf8)))
+                try reportOutcome(task.lease, failing.contains(name) ? .failed(failure) : .completed(Array("1".utf8)))
             }
         }
     }

@@ -29,7 +29,7 @@ import Testing
         #expect(try cluster.request("GET", "/api/troubles")["troubles.0.whose"] == "code")
 
         let owner = try cluster.get(tasks[0])["node"]
-        try cluster.restart(try #require(cluster.world.nodes.firstIndex { $0.name.rawValue == owner }))
+        try cluster.restartNode(try #require(cluster.world.nodes.firstIndex { $0.name.rawValue == owner }))
         try cluster.wait(for: "the alert after a failover") {
             try cluster.request("GET", "/api/alerts").text.contains(#""task_id":"\#(tasks[0])""#)
         }
@@ -59,7 +59,7 @@ import Testing
 
     @Test func typeWithoutWorkerRaisesOneAlert() throws {
         let cluster = try APICluster(nodes: 2)
-        _ = try cluster.call { await $0.taskTypes.declareTaskTypes(["invoice"]) }
+        _ = try cluster.callService { await $0.taskTypes.declareTaskTypes(["invoice"]) }
         try cluster.post("/api/tasks", #"{"task_type": "invoice"}"#)
         cluster.world.run(for: .seconds(320))
         #expect(try alerts(of: cluster) == ["unserved"])
@@ -78,7 +78,7 @@ import Testing
         for process: UInt32 in [1, 2, 1] {
             var request = LeaseRequest(worker: try #require(NodeName("pdf")), taskTypes: ["work"])
             request.info = WorkerInfo(process: process, slots: 4, stuck: 2)
-            _ = try cluster.call(at: 0) { [request] in await $0.workers.leaseTasks(request) }
+            _ = try cluster.callService(at: 0) { [request] in await $0.workers.leaseTasks(request) }
         }
         #expect(try alerts(of: cluster) == ["stuck", "shared_worker_name"])
     }
@@ -109,13 +109,14 @@ import Testing
 
     @Test func purgeRemovesOnlyFailuresInItsTimeRange() throws {
         let times = try deadLetters.map { id in
-            try cluster.call { try? await $0.tasks.task(id, wait: nil).get().finishedAt }
+            try cluster.callService { try? await $0.tasks.task(id, wait: nil).requireSnapshot().finishedAt }
         }
         var purge = DeadLetterChange(isPurge: true)
         (purge.endedSince, purge.endedBefore) = (times[1], times[2])
-        let outcome = try cluster.call { [purge] in await $0.deadLetters.changeDeadLetters(purge) }
+        let outcome = try cluster.callService { [purge] in await $0.deadLetters.changeDeadLetters(purge) }
         #expect(outcome.changed == 1)
-        let left = try cluster.call { await $0.tasks.tasks(matching: TaskQuery(statuses: [.failed])) }.tasks.map(\.id)
+        let left = try cluster.callService { await $0.tasks.tasks(matching: TaskQuery(statuses: [.failed])) }.tasks.map(
+            \.id)
         #expect(left == [deadLetters[2], deadLetters[0]])
     }
 
@@ -124,7 +125,7 @@ import Testing
         try cluster.runReadyTasks()
         try cluster.post("/api/tasks/\(deadLetters[1])/retry")
         let ids = [deadLetters[0], deadLetters[1]]
-        let tracked = try cluster.call { await $0.deadLetters.trackRetry(of: ids) }
+        let tracked = try cluster.callService { await $0.deadLetters.trackRetry(of: ids) }
         let retry = try #require(tracked)
         var outcome = try cluster.request("GET", "/api/dead-letters/retries/\(retry)")
         #expect([outcome["completed"], outcome["open"], outcome["unknown"]] == ["1", "1", "0"])

@@ -9,21 +9,22 @@ import Testing
     @Test func anExtendedLeaseSurvivesAFailover() throws {
         let cluster = try APICluster(nodes: 3)
         try cluster.submit(at: 0)
-        let lease = try #require(try cluster.lease(for: .seconds(5), at: 1).first).lease
-        #expect(try cluster.call(at: 1) { await $0.workers.extendLeases([lease], by: .seconds(600)) } == [])
+        let lease = try #require(try cluster.leaseReadyTasks(for: .seconds(5), at: 1).first).lease
+        #expect(try cluster.callService(at: 1) { await $0.workers.extendLeases([lease], by: .seconds(600)) } == [])
         cluster.world.nodes[0].crash(.kill)
         cluster.world.run(for: .seconds(20))
-        #expect(try cluster.lease().isEmpty)
-        try cluster.finish(lease, .completed(Array("1".utf8)))
+        #expect(try cluster.leaseReadyTasks().isEmpty)
+        try cluster.reportOutcome(lease, .completed(Array("1".utf8)))
     }
 
     @Test func aPollSeesEveryTaskThatWasAcceptedOrReleasedBeforeIt() throws {
         let cluster = try APICluster(nodes: 3)
         for round in 0..<10 {
-            #expect(try cluster.lease(at: 1).isEmpty)
+            #expect(try cluster.leaseReadyTasks(at: 1).isEmpty)
             try cluster.submit(at: round % 3)
-            try cluster.finish(try #require(try cluster.lease(at: 1).first).lease, .released)
-            try cluster.finish(try #require(try cluster.lease(at: 1).first).lease, .completed(Array("1".utf8)))
+            try cluster.reportOutcome(try #require(try cluster.leaseReadyTasks(at: 1).first).lease, .released)
+            try cluster.reportOutcome(
+                try #require(try cluster.leaseReadyTasks(at: 1).first).lease, .completed(Array("1".utf8)))
         }
     }
 

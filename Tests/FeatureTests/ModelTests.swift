@@ -7,6 +7,6 @@ import Testing
     /// parent was compensated, and seed 6680 has a failover while Redis holds the outcome of an earlier run.
     @Test(arguments: Array(1...14 as ClosedRange<UInt64>) + [98, 6680])
     func clientActionsAgreeWithTheReferenceModel(seed: UInt64) {
-        if let failure = ModelRun.failure(seed: seed) { Issue.record("\(failure)") }
+        if let failure = ModelRun.runAndDescribeFailure(seed: seed) { Issue.record("\(failure)") }
     }
 }

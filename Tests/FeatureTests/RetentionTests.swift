@@ -20,7 +20,7 @@ import Testing
         let files = try contents.map { try cluster.post("/api/files?ttl=604800", $0) }
         try cluster.post("/api/signals/x", "7")
         try cluster.completeUnrelatedTasks(10)
-        if event == "restore" { try cluster.replaceByRestoredBackup(nodes: 2) } else { cluster.world.redis?.flush() }
+        if event == "restore" { try cluster.replaceByRestoredBackup(nodes: 2) } else { cluster.world.redis?.flushAll() }
         #expect(try files.map { try cluster.request("GET", "/api/files/\($0)").text } == contents)
         #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "false")
         try cluster.wait(for: try cluster.submit(#""depends_on": [{"signal": "x"}]"#), toBe: "pending")
@@ -30,11 +30,11 @@ import Testing
     @Test func aSignalWhoseValueIsLostCanBeSentAgain() throws {
         let (old, cluster) = (try APICluster(), try APICluster { $0.seed = 2 })
         try old.post("/api/signals/x", "7")
-        let keys = String(decoding: try old.backup(), as: UTF8.self).split(separator: "\n").filter {
+        let keys = String(decoding: try old.exportBackup(), as: UTF8.self).split(separator: "\n").filter {
             $0.hasPrefix(#"{"kind":"key""#)
         }
         let lines = Array((keys.joined(separator: "\n") + "\n").utf8)
-        #expect(try cluster.call { try? await $0.backups.restoreBackup(lines, RestoreOptions()).keys } == 1)
+        #expect(try cluster.callService { try? await $0.backups.restoreBackup(lines, RestoreOptions()).keys } == 1)
         #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "true")
         try cluster.wait(for: try cluster.submit(#""depends_on": [{"signal": "x"}]"#), toBe: "pending")
     }
@@ -70,7 +70,7 @@ import Testing
             #expect(try cluster.request("GET", path).status == 410, "\(path)")
         }
         #expect(try cluster.request("GET", "/api/tasks")["tasks"] == "[]")
-        #expect(!String(decoding: try cluster.backup(), as: UTF8.self).contains(id))
+        #expect(!String(decoding: try cluster.exportBackup(), as: UTF8.self).contains(id))
         #expect(
             try cluster.request("POST", "/api/tasks", #"{"task_type": "work", "depends_on": ["\#(id)"]}"#).status == 422
         )
@@ -91,8 +91,8 @@ import Testing
         try cluster.runReadyTasks()
         let end = cluster.world.now + .seconds(8)
         cluster.world.run(for: .seconds(3))
-        cluster.world.redis?.flush()
-        try cluster.restart(0)
+        cluster.world.redis?.flushAll()
+        try cluster.restartNode(0)
         cluster.world.run(for: end - cluster.world.now + .milliseconds(200))
         #expect(try cluster.get(id).status == 410)
     }

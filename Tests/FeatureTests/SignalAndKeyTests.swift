@@ -22,7 +22,7 @@ import Testing
             try cluster.post("/api/signals/x", "7")
         }
         try cluster.wait(for: id, toBe: "pending")
-        #expect(try cluster.lease().first?.parents.first??.result == Array("7".utf8))
+        #expect(try cluster.leaseReadyTasks().first?.parents.first??.result == Array("7".utf8))
     }
 
     @Test func theRetryOfAnOldSignalTaskDoesNotHideTheValue() throws {

@@ -33,13 +33,13 @@ import Testing
             let id = try #require(TaskID(try cluster.submit(at: 0)))
             var held = try poll(at: 1, holding: []).leased
             try cluster.submit(at: 2)
-            cluster.world.nodes[0].call({ try? await $0.tasks.cancel(id) }) { _ in }
+            cluster.world.nodes[0].callService({ try? await $0.tasks.cancel(id) }) { _ in }
             cluster.world.run(for: .microseconds(delay))
             let first = try poll(at: 1, holding: held)
             held += first.leased
             let last = try first.stopped.isEmpty ? poll(at: 1, holding: held) : first
             #expect(last.stopped == [.cancelled] && last.duration < .milliseconds(200), "after \(delay) µs")
-            for lease in held { try cluster.finish(lease, .completed(Array("1".utf8))) }
+            for lease in held { try cluster.reportOutcome(lease, .completed(Array("1".utf8))) }
         }
     }
 
@@ -64,7 +64,9 @@ import Testing
             worker: try #require(NodeName("poller")), taskTypes: [APICluster.workType], limit: 4, wait: wait,
             heldLeases: holding)
         let start = cluster.world.now
-        guard case .tasks(let tasks, let stopped) = try cluster.call(at: node, { await $0.workers.leaseTasks(request) })
+        guard
+            case .tasks(let tasks, let stopped) = try cluster.callService(
+                at: node, { await $0.workers.leaseTasks(request) })
         else {
             throw APICluster.Failure("the lease request was rejected")
         }

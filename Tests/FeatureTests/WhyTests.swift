@@ -105,7 +105,7 @@ import Testing
         try #require(response.status == 200, "\(response.text)")
         let tasks = try (0..<3).map { _ in try cluster.submit(at: 0) }
         try cluster.wait(for: "the limit") {
-            _ = try cluster.lease()
+            _ = try cluster.leaseReadyTasks()
             return try self.why(tasks[2])["reason"] == name
         }
         let why = try self.why(tasks[2])
@@ -192,11 +192,11 @@ extension APICluster {
     func failNextTask(isRetryable: Bool = true) throws {
         var leased: [LeasedTask] = []
         try wait(for: "a task") {
-            leased = try lease()
+            leased = try leaseReadyTasks()
             return !leased.isEmpty
         }
         var failure = TaskFailure(type: "PaymentError", message: "card expired", isRetryable: isRetryable)
         if isRetryable { failure.retryAfter = 3_000_000 }
-        try finish(leased[0].lease, .failed(failure))
+        try reportOutcome(leased[0].lease, .failed(failure))
     }
 }

@@ -71,7 +71,7 @@ import Testing
             ], #""on_task_failure": "continue""#)
         try cluster.runReadyTasks(failing: ["pay"])
         try cluster.post("/api/workflows/\(id)/retry")
-        try cluster.restart(0)
+        try cluster.restartNode(0)
         cluster.world.run(for: .seconds(3))
         #expect(try cluster.runReadyTasks() == ["pay"])
         #expect(try cluster.get(try cluster.stepID("tomorrow", of: id))["status"] == "scheduled")
@@ -89,12 +89,12 @@ import Testing
         )
         #expect(try cluster.runReadyTasks(failing: ["check"]) == ["check", "undo session"])
         try cluster.post("/api/workflows/\(id)/retry")
-        if hasFailover { try cluster.restart(0) }
+        if hasFailover { try cluster.restartNode(0) }
         var results: [[UInt8]?] = []
         try cluster.wait(for: "all steps") {
-            for task in try cluster.lease() {
+            for task in try cluster.leaseReadyTasks() {
                 if task.spec.group != nil { results.append(task.parents[0]?.result) }
-                try cluster.finish(task.lease, .completed(Array("1".utf8)))
+                try cluster.reportOutcome(task.lease, .completed(Array("1".utf8)))
             }
             return results.count == 30
         }
@@ -105,12 +105,12 @@ import Testing
         let id = try cluster.submitWorkflow(["reserve": Self.undo, "other": #""depends_on": ["reserve"]"#])
         func reserve(_ seats: [Int]) throws {
             cluster.world.run(for: .milliseconds(300))
-            let task = try #require(try cluster.lease().first)
+            let task = try #require(try cluster.leaseReadyTasks().first)
             let steps = seats.enumerated().map { #"{"ref": "seat-\#($0)", "task_type": "work", "payload": \#($1)}"# }
             try cluster.post(
                 "/api/workflows/\(id)/tasks",
                 #"{"added_by": "\#(task.lease.attempt.id)", "tasks": [\#(steps.joined(separator: ","))]}"#)
-            try cluster.finish(task.lease, .completed(Array("1".utf8)))
+            try cluster.reportOutcome(task.lease, .completed(Array("1".utf8)))
         }
         try reserve([1, 2, 3])
         try cluster.runReadyTasks(failing: ["other"])
@@ -198,7 +198,7 @@ import Testing
         try cluster.runReadyTasks(failing: ["on_success"])
         try cluster.completeUnrelatedTasks(5)
         try cluster.post("/api/dead-letters/retry", "{}")
-        let callback = try #require(try cluster.lease().first).lease.attempt.id
+        let callback = try #require(try cluster.leaseReadyTasks().first).lease.attempt.id
         let parents = try cluster.request("GET", "/api/tasks/\(callback)/parents")
         #expect(parents["parents.1.result"] == "1", "\(parents.text)")
     }

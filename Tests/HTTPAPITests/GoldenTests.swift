@@ -79,10 +79,10 @@ import Testing
 
     @Test func tasksMatchGoldenFiles() throws {
         try expectMatchesGolden(
-            JSONWriter.bytes(of: TaskDocument(try fullTask(), callbackStatus: "pending")), "task.json")
-        try expectMatchesGolden(JSONWriter.bytes(of: TaskDocument(try plainTask())), "task-plain.json")
+            JSONWriter.encodedBytes(of: TaskDocument(try fullTask(), callbackStatus: "pending")), "task.json")
+        try expectMatchesGolden(JSONWriter.encodedBytes(of: TaskDocument(try plainTask())), "task-plain.json")
         let page = TaskPage(tasks: [try fullTask(), try plainTask()], next: Samples.id, missing: [Samples.node(2)])
-        try expectMatchesGolden(JSONWriter.bytes(of: TaskListDocument(page)), "tasks.json")
+        try expectMatchesGolden(JSONWriter.encodedBytes(of: TaskListDocument(page)), "tasks.json")
     }
 
     /// Covers both the requests that clients send and the responses that they receive.
@@ -93,10 +93,11 @@ import Testing
         document.maxRetries = 1
         document.timeout = 1.5
         document.delay = 0.25
-        try expectMatchesGolden(JSONWriter.bytes(of: document), "submission.json")
-        try expectMatchesGolden(JSONWriter.bytes(of: SubmissionDocument(taskType: "echo")), "submission-plain.json")
+        try expectMatchesGolden(JSONWriter.encodedBytes(of: document), "submission.json")
+        try expectMatchesGolden(
+            JSONWriter.encodedBytes(of: SubmissionDocument(taskType: "echo")), "submission-plain.json")
         let accepted = AcceptedDocument(Samples.accepted, of: try spec(Self.fullSubmission))
-        try expectMatchesGolden(JSONWriter.bytes(of: accepted), "accepted.json")
+        try expectMatchesGolden(JSONWriter.encodedBytes(of: accepted), "accepted.json")
         try expectMatchesGolden(try await api.submit(Self.invalidSubmission).body, "refused.json")
     }
 
@@ -128,7 +129,7 @@ import Testing
     }
 
     @Test func workersMatchGoldenFile() throws {
-        try expectMatchesGolden(JSONWriter.bytes(of: WorkersDocument(Samples.workerList)), "workers.json")
+        try expectMatchesGolden(JSONWriter.encodedBytes(of: WorkersDocument(Samples.workerList)), "workers.json")
     }
 
     /// One member reports every optional field, and one member is unreachable.
@@ -142,7 +143,7 @@ import Testing
         report.members[0].status?.files = .init(count: 10, bytes: 11, limit: 12)
         report.members[0].status?.disk.workBytes = 13
         report.retention = .init(outcomes: 14, outcomeBytes: 15, evicted: 16, queuedBytes: 17)
-        try expectMatchesGolden(JSONWriter.bytes(of: ClusterDocument(report)), "cluster.json")
+        try expectMatchesGolden(JSONWriter.encodedBytes(of: ClusterDocument(report)), "cluster.json")
     }
 
     /// The golden file has one line per report.
@@ -170,7 +171,7 @@ import Testing
             DeadLetterGroupsDocument(Samples.deadLetterGroups), TaskEventsDocument(Samples.diagnosis),
             TaskExplanationDocument(Samples.diagnosis),
         ]
-        let lines = documents.map { JSONWriter.bytes(of: $0) }
+        let lines = documents.map { JSONWriter.encodedBytes(of: $0) }
         try expectMatchesGolden(Array(lines.joined(separator: "\n".utf8)), "reports.jsonl")
     }
 
@@ -183,11 +184,11 @@ import Testing
         step.id = Self.parents[0]
         step.spec.workflow = WorkflowPart(workflow: root.id, ref: "a", role: .step)
         let full = WorkflowSnapshot(root: root, tasks: [step], failedBy: step.id)
-        try expectMatchesGolden(JSONWriter.bytes(of: WorkflowDocument(full)), "workflow.json")
+        try expectMatchesGolden(JSONWriter.encodedBytes(of: WorkflowDocument(full)), "workflow.json")
         var plain = try plainTask()
         plain.spec.workflow = WorkflowPart(workflow: plain.id, ref: "", role: .root(WorkflowPlan()))
         try expectMatchesGolden(
-            JSONWriter.bytes(of: WorkflowDocument(WorkflowSnapshot(root: plain, tasks: [], failedBy: nil))),
+            JSONWriter.encodedBytes(of: WorkflowDocument(WorkflowSnapshot(root: plain, tasks: [], failedBy: nil))),
             "workflow-plain.json")
         let body = "{\"tasks\":[{\"ref\":\"a\",\(Self.fullSubmission.dropFirst())],\"always\":\(Self.fullSubmission)}"
         try expectMatchesGolden(try await api.submit(body, to: "/api/workflows").body, "workflow-refused.json")

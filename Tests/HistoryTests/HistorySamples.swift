@@ -19,7 +19,7 @@ struct HistorySamples {
 
     mutating func randomRow(at time: Timestamp) -> HistoryRow {
         var row = HistoryRow(at: HistoryStep.minute.start(of: time))
-        row.markSampled()
+        row.markWaitingTasksSampled()
         for _ in 0..<randomInt(below: 4) {
             let subject = HistoryRow.Subject(taskType: randomWord(), queue: "q\(randomInt(below: 2))")
             let (count, wait) = (UInt64(randomInt(below: 1000)), Duration.milliseconds(randomInt(below: 3)))

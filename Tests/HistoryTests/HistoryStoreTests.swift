@@ -104,7 +104,7 @@ import Testing
         var sums = HistoryAggregate()
         for (minute, waiting) in [(0, 10), (0, 20), (1, 30), (2, 0)] as [(Int, UInt64)] {
             var row = HistoryRow(at: time(minute: minute))
-            row.markSampled()
+            row.markWaitingTasksSampled()
             row.updateStats(.init(taskType: "", queue: "q")) { $0.waitingMinutes = waiting }
             sums.add([row, self.row(minute: 20)], for: query(.quarter))
         }

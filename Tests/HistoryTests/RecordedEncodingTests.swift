@@ -15,7 +15,7 @@ import Testing
     private static var row: HistoryRow {
         let subject = HistoryRow.Subject(taskType: "mail", queue: "größe")
         var row = HistoryRow(at: start + .seconds(60))
-        row.markSampled()
+        row.markWaitingTasksSampled()
         row.updateStats(subject) { stats in
             (stats.accepted, stats.started, stats.completed, stats.failed, stats.cancelled) = (300, 2, 3, 4, 5)
             (stats.expired, stats.failedAttempts, stats.timedOut, stats.interrupted) = (6, 7, 8, 9)

@@ -20,10 +20,10 @@ import Testing
         let start = first.scheduler.microsecondsSince1970
         #expect(first.append())
         first.scheduler.advance(.seconds(10))
-        first.journal.checkWallClock()
+        first.journal.recordWallClockAdjustmentIfNeeded()
         first.scheduler.wallClockOffset = shift
         first.scheduler.advance(.seconds(10))
-        first.journal.checkWallClock()
+        first.journal.recordWallClockAdjustmentIfNeeded()
         #expect(first.append())
         first.scheduler.advance(.seconds(1))
         // Measured by the corrected clock, both records have their true age.
@@ -43,16 +43,16 @@ import Testing
     @Test func correctionsForRemovedSegmentsAreDropped() {
         func segmentStart(_ segment: UInt64) -> JournalPosition { JournalPosition(segment: segment, offset: 128) }
         var dates = ClockCorrections()
-        dates.add(0, from: segmentStart(1))
+        dates.addCorrection(microseconds: 0, from: segmentStart(1))
         #expect(dates.isEmpty && dates.bytes.isEmpty)
-        dates.add(5, from: segmentStart(2))
-        dates.add(0, from: segmentStart(4))
-        dates.add(-7, from: segmentStart(6))
+        dates.addCorrection(microseconds: 5, from: segmentStart(2))
+        dates.addCorrection(microseconds: 0, from: segmentStart(4))
+        dates.addCorrection(microseconds: -7, from: segmentStart(6))
         #expect(ClockCorrections(dates.bytes) == dates)
         #expect((1...6).map { dates.correctedTimestamp(100, at: segmentStart($0)) } == [100, 105, 105, 100, 100, 93])
         dates.removeCorrections(before: segmentStart(4))
         #expect((4...6).map { dates.correctedTimestamp(100, at: segmentStart($0)) } == [100, 100, 93])
-        dates.add(0, from: segmentStart(6))
+        dates.addCorrection(microseconds: 0, from: segmentStart(6))
         dates.removeCorrections(before: segmentStart(6))
         #expect(dates.isEmpty)
         #expect(ClockCorrections(Array("2 128 5\nnonsense\n".utf8)).isEmpty)

@@ -8,7 +8,7 @@ import Testing
 struct JournalInspectionTests {
     @Test func emptyDirectoryReportsNoJournal() throws {
         let inspection = try JournalInspection(MemoryVolume(VirtualScheduler()))
-        #expect(inspection.text() == "No journal found. The node will create an empty one when it starts.\n")
+        #expect(inspection.reportText() == "No journal found. The node will create an empty one when it starts.\n")
         #expect(inspection.owner == nil && inspection.rejection == nil)
     }
 
@@ -21,7 +21,7 @@ struct JournalInspectionTests {
         fixture.journal.close { _ in }
         fixture.scheduler.runUntilIdle()
         #expect(
-            try JournalInspection(fixture.volume).text() == """
+            try JournalInspection(fixture.volume).reportText() == """
                 Journal of node-1, store 0123456789abcdef
 
                 segment                   bytes  groups  records  record bytes  first written             last written
@@ -54,7 +54,7 @@ struct JournalInspectionTests {
         #expect(torn.tornTail == JournalTruncation(file: file, offset: 128 + 2 * size, bytes: size - 10))
         #expect(torn.rejection == nil)
         #expect(
-            torn.text().contains(
+            torn.reportText().contains(
                 "The node will discard an incomplete write when it starts: "
                     + "the last \(size - 10) bytes of \(file), from offset \(128 + 2 * size)"))
 
@@ -70,10 +70,11 @@ struct JournalInspectionTests {
         #expect(inspection.segments[0].intactBytes == offset)
         #expect(inspection.segments[0].intactAfterFlaw == 128 + 2 * size)
         #expect(
-            inspection.text().contains(
+            inspection.reportText().contains(
                 "\(file) offset \(offset): checksum mismatch in a record group; the next intact record group is at offset "
                     + "\(128 + 2 * size)\n"))
-        #expect(inspection.text().contains("The node will refuse to start: \(file) is damaged at offset \(offset): "))
+        #expect(
+            inspection.reportText().contains("The node will refuse to start: \(file) is damaged at offset \(offset): "))
         #expect(fixture.volume.log.count == operations, "an inspection changes nothing")
     }
 

@@ -16,8 +16,8 @@ import Testing
     }
 
     @Test func minimumSuspicionIsFourPeriodsUpToTenMembers() {
-        #expect(settings.shortestSuspicion(members: 3, at: timing) == .milliseconds(800))
-        let hundred = settings.shortestSuspicion(members: 100, at: timing).secondsValue
+        #expect(settings.minimumSuspicionTimeout(members: 3, at: timing) == .milliseconds(800))
+        let hundred = settings.minimumSuspicionTimeout(members: 100, at: timing).secondsValue
         #expect(abs(hundred - 1.6) < 1e-9)
     }
 

@@ -18,8 +18,8 @@ import Testing
 
     @Test func durationsScaleByScorePlusOne() {
         var health = LocalHealth(levels: 8)
-        #expect(health.scaled(.milliseconds(200)) == .milliseconds(200))
+        #expect(health.scaledByHealthScore(.milliseconds(200)) == .milliseconds(200))
         health.worsen(by: 7)
-        #expect(health.scaled(.milliseconds(200)) == .milliseconds(1600))
+        #expect(health.scaledByHealthScore(.milliseconds(200)) == .milliseconds(1600))
     }
 }

@@ -25,10 +25,10 @@ import Testing
     private func backupFile() throws -> [UInt8] {
         var first = writer()
         first.add(try #require(BackupSetting(.queue("mail", [.weight(2)]))))
-        let page = first.finish(isLast: false)
+        let page = first.finishPage(isLast: false)
         var second = BackupWriter(try ExportPageCursor(try #require(page.next)), epoch: .zero)
         second.add(.task(record(due: Instant(nanoseconds: 500))), of: LedgerID(3))
-        return page.lines + second.finish(isLast: true).lines
+        return page.lines + second.finishPage(isLast: true).lines
     }
 
     @Test func timesAreConvertedThroughTheWallClock() throws {
@@ -49,7 +49,7 @@ import Testing
         data.writeUInt16(Format.current)
         data.writeClusterID(cluster)
         data.writeLedgerID(LedgerID(1))
-        data.backupEntry(task)
+        data.writeBackupEntry(task)
         let line = #"{"kind":"task","data":"\#(Data(data.checksummed).base64EncodedString())"}"#
         let lines = try BackupLines(Array(line.utf8), epoch: .zero)
         #expect(lines.items.isEmpty && lines.skippedTasks == 1)
@@ -65,7 +65,7 @@ import Testing
         func page(_ count: Int) -> (bytes: Int, missing: UInt64) {
             var writer = self.writer()
             writer.add(.task(task), of: LedgerID(1), result: Array(repeating: 0x31, count: count))
-            return (writer.finish(isLast: false).lines.count, writer.cursor.counts.missingResults)
+            return (writer.finishPage(isLast: false).lines.count, writer.cursor.counts.missingResults)
         }
         let (bytes, missing) = page(above == 0 ? Limits.bodyBytes - 5000 : Limits.resultBytes)
         #expect(bytes <= Limits.bodyBytes && missing == UInt64(above))

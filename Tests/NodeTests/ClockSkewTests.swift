@@ -21,7 +21,8 @@ import Testing
         let voters = try others.map { try Self.name($0.0) }
         for (name, seconds) in others {
             let theirs = Timestamp(milliseconds: mine.milliseconds + seconds * 1000)
-            clocks.record(theirs, from: try Self.name(name), mine: mine, after: .zero, voters: voters)
+            clocks.recordSample(
+                peerTime: theirs, from: try Self.name(name), localTime: mine, roundTrip: .zero, voters: voters)
         }
         let warning = clocks.warning(for: try Self.name("m"))
         #expect(warning?.prefix { $0 != "," } == expectedWarning.map { $0[...] })
@@ -31,7 +32,9 @@ import Testing
         var clocks = ClockSkew()
         let late = Timestamp(milliseconds: 1_000_000 - 3000)
         let name = try Self.name("z")
-        clocks.record(late, from: name, mine: Timestamp(milliseconds: 1_000_000), after: .seconds(6), voters: [name])
+        clocks.recordSample(
+            peerTime: late, from: name, localTime: Timestamp(milliseconds: 1_000_000), roundTrip: .seconds(6),
+            voters: [name])
         #expect(clocks.ownSkew == nil)
     }
 }

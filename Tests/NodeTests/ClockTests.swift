@@ -10,7 +10,7 @@ import Testing
     @Test func forwardClockJumpIsAcceptedOnlyAfterItPersists() {
         var clock = StableWallClock()
         func stableTime(_ wall: Int64, at second: Int64) -> Timestamp {
-            clock.timestamp(Self.timestamp(wall), boottime: Self.instant(second))
+            clock.stabilizedTimestamp(Self.timestamp(wall), boottime: Self.instant(second))
         }
         #expect(stableTime(0, at: 0) == Self.timestamp(0))
         #expect(stableTime(60, at: 60) == Self.timestamp(60))

@@ -108,7 +108,7 @@ import Testing
         defer { try? FileManager.default.removeItem(atPath: directory) }
         await #expect(processExitsWith: .failure) { [directory = directory as String, how = how as String] in
             let suspects = CrashSuspects(in: directory, logger: Logger(label: "test"))
-            _ = try suspects.handleMessageIfSafe(5) { () throws(WireError) in
+            _ = try suspects.handleMessageUnlessSuspect(digest: 5) { () throws(WireError) in
                 switch how {
                 case "fault": fatalError("planted")
                 case "kill": kill(getpid(), SIGKILL)
@@ -120,8 +120,8 @@ import Testing
         }
         for _ in 0..<2 {
             let suspects = CrashSuspects(in: directory, logger: Logger(label: "test"))
-            #expect(try suspects.handleMessageIfSafe(6) { () throws(WireError) in })
-            #expect(try suspects.handleMessageIfSafe(5) { () throws(WireError) in } == (how != "fault"))
+            #expect(try suspects.handleMessageUnlessSuspect(digest: 6) { () throws(WireError) in })
+            #expect(try suspects.handleMessageUnlessSuspect(digest: 5) { () throws(WireError) in } == (how != "fault"))
         }
     }
 }

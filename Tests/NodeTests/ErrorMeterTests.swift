@@ -63,9 +63,9 @@ import Testing
         for number in 0...Limits.trackedRetries {
             tracker.trackTasks([Self.record(number).id], inRetry: UInt64(number))
         }
-        #expect(tracker.counts(of: 0) { _ in true }.total == 0)
-        #expect(tracker.counts(of: 1) { _ in true }.total == 1)
-        #expect(tracker.counts(of: 1) { _ in false }.total == 0)
+        #expect(tracker.taskCounts(inRetry: 0) { _ in true }.total == 0)
+        #expect(tracker.taskCounts(inRetry: 1) { _ in true }.total == 1)
+        #expect(tracker.taskCounts(inRetry: 1) { _ in false }.total == 0)
     }
 
     @Test(arguments: ["", "-", "1", "1-", "01-2", "A-2", "a-+2", "a--2", "a-4294967296"])

@@ -10,8 +10,9 @@ import Testing
         let log = RecordingLogHandler()
         let errors = IgnoredErrors(logger: Logger(label: "test") { _ in log })
         func recordError(_ reason: String, _ seconds: Int64, _ source: IgnoredErrors.Source = .resultFile) {
-            errors.record(
-                reason, at: source, "it stays", raisesWarning: source == .resultFile, now: .zero + .seconds(seconds))
+            errors.recordError(
+                reason, at: source, effect: "it stays", raisesWarning: source == .resultFile,
+                now: .zero + .seconds(seconds))
         }
         recordError("error 0", 0)
         #expect(errors.warnings(at: .zero + .seconds(1)) == [], "the error may have cleared")

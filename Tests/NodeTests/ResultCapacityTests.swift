@@ -24,34 +24,35 @@ import Testing
 
     @Test func resultsFitUpToTheByteAndCountLimits() {
         let capacity = Self.makeCapacity(4 << 30, freeBytes: 6 << 30)
-        #expect(capacity.fits(1 << 30) && !capacity.fits(1 << 30 + 1) && !capacity.isNearlyFull)
+        #expect(
+            capacity.hasSpace(forBytes: 1 << 30) && !capacity.hasSpace(forBytes: 1 << 30 + 1) && !capacity.isNearlyFull)
         #expect(
             Self.makeCapacity(5 << 30, freeBytes: 5 << 30).isNearlyFull
-                && !Self.makeCapacity(5 << 30, freeBytes: 5 << 30).fits(1))
+                && !Self.makeCapacity(5 << 30, freeBytes: 5 << 30).hasSpace(forBytes: 1))
         var many = Self.makeCapacity(0, freeBytes: 1 << 40)
         many.count = Limits.storedResults
-        #expect(!many.fits(1))
+        #expect(!many.hasSpace(forBytes: 1))
     }
 
     /// The shares of all owners together must leave free space on the nodes that store the replicas.
     @Test func capacityIsSharedAmongOwners() {
         let capacity = Self.makeCapacity(0, freeBytes: 16 << 30)
-        #expect(capacity.share(copies: 2, isArchived: true).bytes == 3 << 30)
-        #expect(capacity.share(copies: 3, isArchived: true).count == 25_000)
+        #expect(capacity.fileQuota(copies: 2, isArchived: true).bytes == 3 << 30)
+        #expect(capacity.fileQuota(copies: 3, isArchived: true).count == 25_000)
     }
 
     @Test func shrinkingDiskDoesNotEvictUnarchivedResults() {
         var capacity = Self.makeCapacity(0, freeBytes: 16 << 30)
         capacity.recordFreeBytes(0)
-        #expect(capacity.share(copies: 1, isArchived: true).bytes == 0)
-        #expect(capacity.share(copies: 1, isArchived: false).bytes == 6 << 30)
+        #expect(capacity.fileQuota(copies: 1, isArchived: true).bytes == 0)
+        #expect(capacity.fileQuota(copies: 1, isArchived: false).bytes == 6 << 30)
     }
 
     /// Without a registry, the files are the only copies of these results.
     @Test func startingOnAFullDiskEvictsNoResults() {
         var capacity = Self.makeCapacity(100 << 20, freeBytes: 0)
-        #expect(capacity.share(copies: 2, isArchived: false).bytes >= 100 << 20)
+        #expect(capacity.fileQuota(copies: 2, isArchived: false).bytes >= 100 << 20)
         capacity.recordFreeBytes(1500 << 20)
-        #expect(capacity.share(copies: 2, isArchived: false).bytes == 300 << 20)
+        #expect(capacity.fileQuota(copies: 2, isArchived: false).bytes == 300 << 20)
     }
 }

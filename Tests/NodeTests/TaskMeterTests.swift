@@ -24,7 +24,7 @@ import Testing
     /// Returns the queue's metrics after `events`, where `record` is the resulting state of the task.
     private func queueMetrics(_ events: [LedgerEvent], _ record: TaskRecord) throws -> TaskMeter.Queue {
         var meter = TaskMeter(limit: 50)
-        meter.countEntries(Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
+        meter.countTaskEvents(in: Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
         return try #require(meter.queues.first { $0.name == record.spec.queue })
     }
 
@@ -37,7 +37,7 @@ import Testing
                 LedgerEvent.accepted(
                     Self.acceptance("queue-\(number)", TaskID(high: UInt64(round), low: UInt64(number))))
             }
-            meter.countEntries(Self.records(events), at: Self.now) { _ in nil }
+            meter.countTaskEvents(in: Self.records(events), at: Self.now) { _ in nil }
         }
         #expect(meter.queues.map(\.name) == ["other", "default"] + (0..<49).map { "queue-\($0)" })
         #expect(meter.queues[0].accepted == 2 * 951)
@@ -47,8 +47,9 @@ import Testing
     @Test func queueIdleForADayYieldsItsSeries() {
         var meter = TaskMeter(limit: 3)
         func accept(_ queue: String, _ hours: Int64) {
-            meter.countEntries(Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours))
-            { _ in
+            meter.countTaskEvents(
+                in: Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours)
+            ) { _ in
                 nil
             }
         }
@@ -68,7 +69,7 @@ import Testing
 
     @Test func queueNamedOtherUsesTheOverflowSeries() {
         var meter = TaskMeter(limit: 0)
-        meter.countEntries(Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
+        meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
         #expect(meter.queues.map(\.name) == ["other"])
         #expect(meter.queues[0].accepted == 1)
     }

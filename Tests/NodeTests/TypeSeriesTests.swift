@@ -7,7 +7,9 @@ import Testing
 @Suite struct TypeSeriesTests {
     @Test(arguments: [0, 1]) func typesOverTheLimitShareTheOtherSeries(excess: Int) {
         var types = TypeSeries()
-        for number in 0..<Limits.typesWithMetrics + excess { types.add(.failed, run: .seconds(1), of: "t\(number)") }
+        for number in 0..<Limits.typesWithMetrics + excess {
+            types.recordAttemptEnd(.failed, runTime: .seconds(1), ofType: "t\(number)")
+        }
         let (attempts, runs) = (types.metrics[0].series, types.metrics[1].series)
         #expect(runs.count == Limits.typesWithMetrics + 1)
         let other = attempts.first { $0.labels.map(\.value) == ["other", "failed"] }

@@ -30,7 +30,8 @@ import Testing
     /// Scans twice, an hour apart, because the wall clock is trusted only after it has been stable.
     private func runCleanup(_ work: WorkFiles, _ now: Date) {
         for hours in [1, 0] as [Int64] {
-            work.scan(at: now - Double(hours) * 3600, .zero + .seconds(Int64(now.timeIntervalSince1970) - hours * 3600))
+            work.deleteExpiredFilesAndMeasure(
+                at: now - Double(hours) * 3600, .zero + .seconds(Int64(now.timeIntervalSince1970) - hours * 3600))
         }
     }
 
@@ -86,7 +87,8 @@ import Testing
             runCleanup(work, now)
             let instant = Instant.zero + .seconds(Int64(now.timeIntervalSince1970))
             for (minutes, exists) in [(10, true), (60, true), (70, false)] {
-                work.scan(at: now + 60 * Double(minutes) + 100 * Self.day, instant + .seconds(Int64(60 * minutes)))
+                work.deleteExpiredFilesAndMeasure(
+                    at: now + 60 * Double(minutes) + 100 * Self.day, instant + .seconds(Int64(60 * minutes)))
                 let names = try names(directory)
                 #expect((names.count == 2) == exists, "after \(minutes) minutes")
             }
@@ -98,13 +100,13 @@ import Testing
 @Suite struct RegistryMemoryEstimateTests {
     @Test func estimateIsBasedOnTheLastMinute() {
         var estimate = RegistryMemoryEstimate()
-        #expect(estimate.bytes(at: .zero) == 0)
+        #expect(estimate.estimatedBytes(at: .zero) == 0)
         // Ten outcomes arrive per second, each with 500 bytes plus as much overhead, and each is retained for an hour.
         for tenth in 0..<1200 as Range<Int64> {
-            estimate.record(500, for: .seconds(3600), at: .zero + .milliseconds(100 * tenth))
+            estimate.recordWrite(byteCount: 500, ttl: .seconds(3600), at: .zero + .milliseconds(100 * tenth))
         }
-        let bytes = estimate.bytes(at: .zero + .seconds(120))
+        let bytes = estimate.estimatedBytes(at: .zero + .seconds(120))
         #expect(abs(bytes / 36_000_000 - 1) < 0.05)
-        #expect(estimate.bytes(at: .zero + .seconds(600)) == 0)
+        #expect(estimate.estimatedBytes(at: .zero + .seconds(600)) == 0)
     }
 }

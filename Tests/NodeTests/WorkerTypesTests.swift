@@ -43,7 +43,9 @@ import Testing
         var types = WorkerTypes()
         _ = types.markServed(["a"], at: Self.time(1), renewingAfter: Self.age)
         #expect(types.declare(["a", "b"], at: Self.time(2)).added.map(\.name) == ["b"])
-        #expect(types.served == ["a", "b"] && types.declaredAt("b") == Self.time(2) && types.declaredAt("a") == nil)
+        #expect(
+            types.served == ["a", "b"] && types.declarationTime(of: "b") == Self.time(2)
+                && types.declarationTime(of: "a") == nil)
         #expect(types.declare(["b"], at: Self.time(9)).added.isEmpty, "the type was declared initially")
         #expect(WorkerTypes(types.fileBytes) == types)
         // The entries also round-trip through the inter-node codec.
@@ -51,7 +53,7 @@ import Testing
         let frame = codec.encode(.types, types.all, at: .zero)
         #expect(try codec.decode(frame, at: .zero) == types.all)
         #expect(types.markServed(["b"], at: Self.time(2), renewingAfter: Self.age).added.map(\.name) == ["b"])
-        #expect(types.declaredAt("b") == nil && types.served == ["a", "b"])
+        #expect(types.declarationTime(of: "b") == nil && types.served == ["a", "b"])
     }
 
     /// A worker whose new type is rejected must keep serving its existing types.

@@ -10,7 +10,7 @@ import Testing
         do throws(Violation) {
             for chunk in chunks {
                 parser.append(chunk)
-                while let frame = try parser.next() { frames.append(frame) }
+                while let frame = try parser.nextFrame() { frames.append(frame) }
             }
             return (frames, nil)
         } catch {

@@ -25,8 +25,8 @@ import Testing
         var parser = Self.makeEstablishedParser()
         parser.append(bytes)
         #expect(
-            try parser.next() == Envelope(kind: .request, number: 0xA1B2_C3D4, frame: Frame(0x1234, [7, 8, 9])))
-        #expect(try parser.next() == nil)
+            try parser.nextFrame() == Envelope(kind: .request, number: 0xA1B2_C3D4, frame: Frame(0x1234, [7, 8, 9])))
+        #expect(try parser.nextFrame() == nil)
     }
 
     @Test func framesAreParsedRegardlessOfChunking() throws {
@@ -45,7 +45,7 @@ import Testing
                 let count = min(remaining.count, Int.random(in: 1...(seed < 10 ? 3 : 3000), using: &random))
                 parser.append(remaining.prefix(count))
                 remaining = remaining.dropFirst(count)
-                while let envelope = try parser.next() { found.append(envelope) }
+                while let envelope = try parser.nextFrame() { found.append(envelope) }
             }
             #expect(found == frames)
             #expect(parser.bufferedBytes == 0)
@@ -56,26 +56,26 @@ import Testing
     func lengthsOutsideLimitsAreRejected(length: UInt32) {
         var parser = Self.makeEstablishedParser()
         parser.append(Self.bigEndian(length))
-        #expect(throws: Violation.frameLength(length)) { try parser.next() }
+        #expect(throws: Violation.frameLength(length)) { try parser.nextFrame() }
     }
 
     @Test func frameSizeIsRestrictedBeforeHello() throws {
         var parser = FrameParser()
         parser.append(Self.bigEndian(UInt32(Limits.helloBytes + 1)))
-        #expect(throws: Violation.frameLength(UInt32(Limits.helloBytes + 1))) { try parser.next() }
+        #expect(throws: Violation.frameLength(UInt32(Limits.helloBytes + 1))) { try parser.nextFrame() }
     }
 
     @Test func maximumSizeFrameIsAccepted() throws {
         let frame = Frame(1, [UInt8](repeating: 1, count: Envelope.maxBodyBytes))
         var parser = Self.makeEstablishedParser()
         parser.append(Self.encodeFrame(.message, number: 0, frame))
-        #expect(try parser.next()?.frame.body.count == Envelope.maxBodyBytes)
+        #expect(try parser.nextFrame()?.frame.body.count == Envelope.maxBodyBytes)
     }
 
     @Test(arguments: [0, 6, 255] as [UInt8]) func unknownKindIsRejectedBeforeBodyArrives(kind: UInt8) {
         var parser = Self.makeEstablishedParser()
         parser.append([0, 0, 1, 0, kind])
-        #expect(throws: Violation.unknownKind(kind)) { try parser.next() }
+        #expect(throws: Violation.unknownKind(kind)) { try parser.nextFrame() }
     }
 
     /// The parser must neither trap nor buffer more than one maximum-size frame.
@@ -90,11 +90,11 @@ import Testing
                     bytes[index] = UInt8.random(in: 0...12, using: &random)
                 }
                 parser.append(bytes)
-                while try parser.next() != nil {}
+                while try parser.nextFrame() != nil {}
                 #expect(parser.bufferedBytes <= 4096 + Envelope.lengthBytes)
             }
         } catch {
-            #expect(throws: error) { try parser.next() }
+            #expect(throws: error) { try parser.nextFrame() }
         }
     }
 }

@@ -12,9 +12,9 @@ import Testing
         let added = table.add(
             Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: Self.instant(milliseconds: 0))
         let number = try #require(added)
-        #expect(table.take(number) != nil)
-        #expect(table.take(number) == nil)
-        #expect(table.expire(at: Self.instant(milliseconds: 20)).count == 0)
+        #expect(table.takeRequest(number: number) != nil)
+        #expect(table.takeRequest(number: number) == nil)
+        #expect(table.takeExpiredRequests(at: Self.instant(milliseconds: 20)).count == 0)
         #expect(table.removeAll().count == 0)
     }
 
@@ -24,8 +24,8 @@ import Testing
             _ = table.add(Self.noopCaller, deadline: Self.instant(milliseconds: deadline), sentAt: nil)
         }
         #expect(table.earliestDeadline == Self.instant(milliseconds: 10))
-        #expect(table.expire(at: Self.instant(milliseconds: 9)).count == 0)
-        #expect(table.expire(at: Self.instant(milliseconds: 20)).map(\.number) == [2, 5, 3])
+        #expect(table.takeExpiredRequests(at: Self.instant(milliseconds: 9)).count == 0)
+        #expect(table.takeExpiredRequests(at: Self.instant(milliseconds: 20)).map(\.number) == [2, 5, 3])
         #expect(table.earliestDeadline == Self.instant(milliseconds: 30))
         #expect(table.removeAll().map(\.number) == [1, 4])
         #expect(table.earliestDeadline == nil)
@@ -36,7 +36,7 @@ import Testing
         let added = table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil)
         let number = try #require(added)
         #expect(table.markSent(number, at: Self.instant(milliseconds: 1)) == true)
-        #expect(table.take(number)?.sentAt == Self.instant(milliseconds: 1))
+        #expect(table.takeRequest(number: number)?.sentAt == Self.instant(milliseconds: 1))
         #expect(table.markSent(number, at: Self.instant(milliseconds: 2)) == false)
     }
 
@@ -46,7 +46,7 @@ import Testing
             #expect(table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
         }
         #expect(table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) == nil)
-        #expect(table.take(1) != nil)
+        #expect(table.takeRequest(number: 1) != nil)
         #expect(table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
     }
 }

@@ -7,7 +7,7 @@ private func parseError(of bytes: [UInt8]) -> JSONError? {
     var parser = JSONPullParser(bytes)
     do {
         try parser.skipValue()
-        try parser.finish()
+        try parser.expectEndOfInput()
         return nil
     } catch {
         return error
@@ -56,7 +56,7 @@ private func accepts(_ bytes: [UInt8]) -> Bool { parseError(of: bytes) == nil }
         let error = #expect(throws: JSONError.self) {
             var parser = JSONPullParser(Array(text.utf8))
             try parser.skipValue()
-            try parser.finish()
+            try parser.expectEndOfInput()
         }
         #expect(error?.offset == offset)
     }

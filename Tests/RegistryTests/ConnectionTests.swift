@@ -25,7 +25,9 @@ struct ConnectionTests {
                 guard case .disconnected(.unavailable(let reason)) = event else { return failUnexpected(event) }
                 #expect(reason.contains("ECONNREFUSED") && reason.contains("\(server.port)"))
             }
-            let error = await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.clusterID($1) } }
+            let error = await #expect(throws: RegistryError.self) {
+                _ = try await fixture.call { $0.fetchClusterID($1) }
+            }
             guard case .unavailable = error else { return failUnexpected(error as Any) }
             try await server.start()
             #expect(try await fixture.waitForConnection())
@@ -182,7 +184,7 @@ struct ConnectionTests {
         try await withRegistry(url: "redis://u:p@127.0.0.1:\(server.port)") { fixture in
             try await fixture.waitForConnection()
             #expect(await fixture.run { $0.warning } == nil)
-            _ = try await fixture.call { $0.clusterID($1) }
+            _ = try await fixture.call { $0.fetchClusterID($1) }
         }
     }
 
@@ -217,7 +219,7 @@ struct ConnectionTests {
         for credentials in [":s%40cret@", "default:s%40cret@"] {
             try await withRegistry(url: "redis://\(credentials)127.0.0.1:\(server.port)/2") { fixture in
                 try await fixture.waitForConnection()
-                let none = try await fixture.call { $0.clusterID($1) }
+                let none = try await fixture.call { $0.fetchClusterID($1) }
                 #expect(none == nil)
             }
         }
@@ -253,14 +255,14 @@ struct ConnectionTests {
             defer { server.signal(SIGCONT) }
             fixture.loop.execute { [registry = fixture.registry] in
                 for _ in 0..<100 {
-                    registry.clusterID {
+                    registry.fetchClusterID {
                         if case .failure(let error) = $0 { outcomes.append(error) } else { outcomes.append(nil) }
                     }
                 }
                 registry.stop()
                 registry.stop()
                 #expect(outcomes.values.isEmpty)
-                registry.clusterID { if case .failure(let error) = $0 { outcomes.append(error) } }
+                registry.fetchClusterID { if case .failure(let error) = $0 { outcomes.append(error) } }
             }
             let values = try await outcomes.wait(count: 101)
             #expect(values.allSatisfy { $0 == .stopped })
@@ -284,7 +286,7 @@ struct ConnectionTests {
 
     @Test func callsBeforeStartFail() async throws {
         try await withRegistry(url: "redis://127.0.0.1:1", start: false) { fixture in
-            await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.clusterID($1) } }
+            await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.fetchClusterID($1) } }
         }
     }
 

@@ -74,7 +74,7 @@ import Testing
             ("ASK 5718 host:6381", nil),
         ] as [(String, String?)])
     func redirectsAreParsed(error: String, host: String?) {
-        let address = RedisSharding.redirect(in: error, from: Address(host: "10.0.0.1", port: 6379))
+        let address = RedisSharding.redirectAddress(inError: error, from: Address(host: "10.0.0.1", port: 6379))
         #expect(address == host.map { Address(host: $0, port: 6381) })
     }
 

@@ -11,13 +11,13 @@ struct RedisRegistryTests {
 
     @Test func membersAreListedOnceRegistered() async throws {
         try await withRedis { server, fixture in
-            let empty = try await fixture.call { $0.members($1) }
+            let empty = try await fixture.call { $0.listMembers($1) }
             #expect(empty == MemberListing(members: []))
             for name in ["b", "a"] {
                 let entry = try makeMember(name)
                 try await fixture.call { $0.register(entry, ttl: .seconds(10), $1) }
             }
-            let listing = try await fixture.call { $0.members($1) }
+            let listing = try await fixture.call { $0.listMembers($1) }
             #expect(try listing == MemberListing(members: [makeMember("a"), makeMember("b")]))
             let shown = try server.cli("get", "apus:test:member:a")
             #expect(
@@ -49,7 +49,7 @@ struct RedisRegistryTests {
                     let entry = try makeMember(name)
                     try await fixture.call { $0.register(entry, ttl: .seconds(10), $1) }
                 }
-                let listing = try await fixture.call { $0.members($1) }
+                let listing = try await fixture.call { $0.listMembers($1) }
                 #expect(try listing == MemberListing(members: [makeMember("a"), makeMember("b")]))
                 let result = StoredResult(
                     id: TaskID(high: 1, low: UInt64(shard.port)), token: token(1, 1, 1), document: Array("{}".utf8),
@@ -76,7 +76,7 @@ struct RedisRegistryTests {
         try await withRedis { server, fixture in
             let entry = try makeMember("a")
             try await fixture.call { $0.register(entry, ttl: .milliseconds(50), $1) }
-            while try await fixture.call({ $0.members($1) }).members != [] {}
+            while try await fixture.call({ $0.listMembers($1) }).members != [] {}
         }
     }
 
@@ -124,10 +124,10 @@ struct RedisRegistryTests {
             try server.cli("sadd", "apus:test:members", "list")
             // An entry that the members set does not list is never read.
             try server.cli("set", "apus:test:member:unnamed", "x")
-            let before = try await fixture.call { $0.members($1) }
+            let before = try await fixture.call { $0.listMembers($1) }
             #expect(before.members.map(\.name.rawValue) == ["a", "b", "c"])
             _ = try await fixture.call { $0.confirmCluster(own, $1) }
-            let listing = try await fixture.call { $0.members($1) }
+            let listing = try await fixture.call { $0.listMembers($1) }
             #expect(listing.members.map(\.name.rawValue) == ["a", "c"])
             #expect(listing.foreign == 1 && listing.malformed == garbage.count + 1)
         }
@@ -141,7 +141,7 @@ struct RedisRegistryTests {
                     registry.register(entry, ttl: .seconds(60)) { _ in }
                 }
             }
-            let listing = try await fixture.call { $0.members($1) }
+            let listing = try await fixture.call { $0.listMembers($1) }
             #expect(listing.members.count == 600)
             #expect(listing.members == listing.members.sorted { $0.name < $1.name })
         }
@@ -171,11 +171,11 @@ struct RedisRegistryTests {
     @Test func confirmedClusterIDIsPermanent() async throws {
         try await withRedis { server, fixture in
             let (ours, theirs) = (ours, theirs)
-            let none = try await fixture.call { $0.clusterID($1) }
+            let none = try await fixture.call { $0.fetchClusterID($1) }
             #expect(none == nil)
             let founder = try await fixture.call { $0.claimFounder(ours, ttl: .seconds(30), $1) }
             let confirmed = try await fixture.call { $0.confirmCluster(ours, $1) }
-            let known = try await fixture.call { $0.clusterID($1) }
+            let known = try await fixture.call { $0.fetchClusterID($1) }
             #expect(founder == FounderClaim(id: ours, isConfirmed: false) && confirmed == ours && known == ours)
             // After the founder claim has expired, a late node must not found another cluster.
             try server.cli("del", "apus:test:founder")
@@ -330,7 +330,7 @@ struct RedisRegistryTests {
             for (command, value) in [("set", "no id"), ("lpush", "x")] {
                 try server.cli("del", "apus:test:uuid")
                 try server.cli(command, "apus:test:uuid", value)
-                await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.clusterID($1) } }
+                await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.fetchClusterID($1) } }
                 await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.confirmCluster(ours, $1) } }
             }
             #expect(await fixture.run { $0.isConnected })
@@ -344,7 +344,7 @@ struct RedisRegistryTests {
         let results = ValueCollector<String>()
         loop.execute {
             let registry = StaticRegistry(scheduler: loop)
-            registry.members { if case .failure(let error) = $0 { results.append(error.description) } }
+            registry.listMembers { if case .failure(let error) = $0 { results.append(error.description) } }
             #expect(results.values == [])
         }
         let messages = try await results.wait(count: 1)

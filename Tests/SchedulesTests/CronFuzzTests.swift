@@ -13,7 +13,7 @@ import Testing
         let accepted = await mutator.runTexts(5000) { text in
             guard let cron = try? CronExpression(text) else { return false }
             #expect((try? CronExpression(cron.text)) == cron, "\(text.debugDescription)")
-            #expect(CronTimes(cron, in: .utc).next(after: now) ?? now > now, "\(text.debugDescription)")
+            #expect(CronTimes(cron, in: .utc).nextFiring(after: now) ?? now > now, "\(text.debugDescription)")
             return true
         }
         #expect(accepted > 200)

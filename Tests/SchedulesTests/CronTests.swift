@@ -19,7 +19,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
             let times = CronTimes(try CronExpression(row.expression), in: .utc)
             var time = Timestamp(milliseconds: row.start * 1000)
             for expected in row.next {
-                time = try #require(times.next(after: time))
+                time = try #require(times.nextFiring(after: time))
                 #expect(time.milliseconds == expected * 1000, "\(row.expression) from \(row.start)")
             }
         }
@@ -38,7 +38,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
     ])
     func nextFiringFollowsCrontabSemantics(expression: String, expected: String) throws {
         let times = CronTimes(try CronExpression(expression), in: .utc)
-        #expect(times.next(after: try parseTimestamp("2027-02-28T12:30:00Z")) == (try parseTimestamp(expected)))
+        #expect(times.nextFiring(after: try parseTimestamp("2027-02-28T12:30:00Z")) == (try parseTimestamp(expected)))
     }
 
     @Test(arguments: [
@@ -66,7 +66,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
         var time = try parseTimestamp(from)
         let end = try parseTimestamp(until)
         var found: [String] = []
-        while let next = times.next(after: time), next < end {
+        while let next = times.nextFiring(after: time), next < end {
             found.append(Date(timeIntervalSince1970: Double(next.milliseconds / 1000)).formatted(.iso8601))
             time = next
         }
@@ -144,7 +144,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
         for _ in 0..<2000 {
             let time = Int64.random(in: 0...2_145_000_000, using: &random)
             let expected = foundation.secondsFromGMT(for: Date(timeIntervalSince1970: Double(time)))
-            #expect(rules.span(at: time).offset == Int64(expected), "\(name) at \(time)")
+            #expect(rules.offsetSpan(containing: time).offset == Int64(expected), "\(name) at \(time)")
         }
     }
 
@@ -175,7 +175,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
         for time in [Int64.min, -1 << 59, 0] {
             let rules = try TimeZoneRules(name: "x", file: makeZoneFile(transitionAt: time, rule))
             // This time is in January, outside daylight saving time.
-            #expect(rules.span(at: 1_768_000_000).offset == 3600)
+            #expect(rules.offsetSpan(containing: 1_768_000_000).offset == 3600)
         }
     }
 
@@ -192,7 +192,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
                 bytes[Int.random(in: bytes.indices, using: &random)] = .random(in: 0...255, using: &random)
             }
             guard let rules = try? TimeZoneRules(name: "x", file: bytes) else { continue }
-            _ = CronTimes(try CronExpression("0 2 * * *"), in: rules).next(after: Timestamp(milliseconds: 0))
+            _ = CronTimes(try CronExpression("0 2 * * *"), in: rules).nextFiring(after: Timestamp(milliseconds: 0))
         }
     }
 
@@ -202,6 +202,6 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
         ("a b", false),
     ])
     func zoneNamesCannotEscapeDirectory(name: String, isValid: Bool) {
-        #expect(TimeZoneRules.isValid(name) == isValid)
+        #expect(TimeZoneRules.isValidZoneName(name) == isValid)
     }
 }

@@ -8,10 +8,10 @@ import Testing
     private static let everyMinute = ScheduleTiming.interval(milliseconds: 60_000, from: timestamp(30))
 
     @Test func intervalsAreCountedFromStartTime() {
-        #expect(Self.everyMinute.next(after: Self.timestamp(-500)) == Self.timestamp(30))
-        #expect(Self.everyMinute.next(after: Self.timestamp(29)) == Self.timestamp(30))
-        #expect(Self.everyMinute.next(after: Self.timestamp(30)) == Self.timestamp(90))
-        #expect(Self.everyMinute.next(after: Timestamp(milliseconds: 89_999)) == Self.timestamp(90))
+        #expect(Self.everyMinute.nextFiring(after: Self.timestamp(-500)) == Self.timestamp(30))
+        #expect(Self.everyMinute.nextFiring(after: Self.timestamp(29)) == Self.timestamp(30))
+        #expect(Self.everyMinute.nextFiring(after: Self.timestamp(30)) == Self.timestamp(90))
+        #expect(Self.everyMinute.nextFiring(after: Timestamp(milliseconds: 89_999)) == Self.timestamp(90))
     }
 
     /// The schedule was not checked between 30 s and 1000 s. Of the 16 firings in that time, only the one at 990 s is
@@ -49,7 +49,7 @@ import Testing
         #expect(zip(fired, fired.dropFirst()).allSatisfy { $0 < $1 })
         var expected: [Timestamp] = []
         var time = Self.timestamp(0)
-        while let next = timing.next(after: time), next <= considered {
+        while let next = timing.nextFiring(after: time), next <= considered {
             expected.append(next)
             time = next
         }

@@ -31,7 +31,7 @@ import Testing
     /// Marks all due firings as decided, and returns them as `<name><version>@<seconds>`.
     private static func decideAll(_ table: inout Timetable, at now: Timestamp) -> [String] {
         var decided: [String] = []
-        while let due = table.nextDue(at: now) {
+        while let due = table.nextDueFiring(at: now) {
             decided.append("\(due.name)\(due.version)@\(due.time.milliseconds / 1000)")
             table.markDecided(due)
         }
@@ -78,20 +78,20 @@ import Testing
     @Test func failedFiringBlocksOnlyItsScheduleAndIsRetried() throws {
         var table = Self.makeTable(Self.makePlan("a", catchUp: .all), Self.makePlan("b", catchUp: .all))
         let now = Self.timestamp(20)
-        let found = table.nextDue(at: now)
+        let found = table.nextDueFiring(at: now)
         let first = try #require(found)
         #expect(first.name == "a" && first.time == Self.timestamp(10))
         table.scheduleRetry(first, "full", at: now)
         #expect(Self.decideAll(&table, at: now) == ["b1@10", "b1@20"])
-        #expect(table.states(of: "a").first?.problem == "full")
+        #expect(table.scheduleStates(named: "a").first?.problem == "full")
         #expect(table.nextEvaluation == Timestamp(milliseconds: now.milliseconds + Limits.firingRetryDelay))
         #expect(Self.decideAll(&table, at: Self.timestamp(21)) == ["a1@10", "a1@20"])
-        #expect(table.states(of: "a").first?.problem == nil)
+        #expect(table.scheduleStates(named: "a").first?.problem == nil)
     }
 
     @Test func failedFiringIsSkippedOnceTooLate() throws {
         var table = Self.makeTable(Self.makePlan())
-        let found = table.nextDue(at: Self.timestamp(10))
+        let found = table.nextDueFiring(at: Self.timestamp(10))
         let due = try #require(found)
         table.scheduleRetry(due, "full", at: Self.timestamp(10))
         #expect(
@@ -101,21 +101,24 @@ import Testing
     /// An operator must be able to see in the morning that a nightly job did not run.
     @Test func missedFiringIsRecordedWithReasonAndReportedOnce() throws {
         var table = Self.makeTable(Self.makePlan(), seconds: 100)
-        let found = table.nextDue(at: Self.timestamp(100))
+        let found = table.nextDueFiring(at: Self.timestamp(100))
         table.scheduleRetry(try #require(found), "the disk is full", at: Self.timestamp(100))
-        #expect(table.takeMissed() == [])
-        #expect(table.nextDue(at: Self.timestamp(161)) == nil)
+        #expect(table.takeMissedFirings() == [])
+        #expect(table.nextDueFiring(at: Self.timestamp(161)) == nil)
         let missed = Timetable.Missed(name: "s", times: [Self.timestamp(100)], reason: "the disk is full")
-        #expect(table.takeMissed() == [missed] && table.takeMissed() == [])
+        #expect(table.takeMissedFirings() == [missed] && table.takeMissedFirings() == [])
         #expect(table.late == [missed])
-        #expect(table.states(of: "s").first?.recent == [FiringRecord(time: Self.timestamp(100), outcome: .missed)])
-        #expect(table.states(of: "s").first?.problem == nil)
-        let next = table.nextDue(at: Self.timestamp(200))
+        #expect(
+            table.scheduleStates(named: "s").first?.recent == [
+                FiringRecord(time: Self.timestamp(100), outcome: .missed)
+            ])
+        #expect(table.scheduleStates(named: "s").first?.problem == nil)
+        let next = table.nextDueFiring(at: Self.timestamp(200))
         let due = try #require(next)
         table.markDecided(due)
         table.recordFiring(FiringRecord(time: due.time, outcome: .fired(TaskID(high: 1, low: 1))), for: due)
         #expect(table.late == [])
-        #expect(table.states(of: "s").first?.recent.map(\.isMissed) == [true, false])
+        #expect(table.scheduleStates(named: "s").first?.recent.map(\.isMissed) == [true, false])
     }
 
     @Test(arguments: [(CatchUpPolicy.none, 940 as Int64?, 10), (.one, nil, 0), (.all, 9000, 10)])
@@ -123,14 +126,14 @@ import Testing
         var table = Self.makeTable(Self.makePlan(catchUp: policy))
         // With the policy `all`, the last 100 of 1,000 firings are caught up.
         let now = policy == .all ? 10_005 : 1005
-        let first = table.nextDue(at: Self.timestamp(Int64(now)))
-        let missed = table.takeMissed()
+        let first = table.nextDueFiring(at: Self.timestamp(Int64(now)))
+        let missed = table.takeMissedFirings()
         #expect(missed.flatMap(\.times).count == count && missed.allSatisfy { $0.reason == nil })
         #expect(missed.last?.times.last == last.map(Self.timestamp))
         // A failed firing must not cause the missed firings to be reported again.
         table.scheduleRetry(try #require(first), "full", at: Self.timestamp(Int64(now)))
-        _ = table.nextDue(at: Timestamp(milliseconds: Int64(now) * 1000 + Limits.firingRetryDelay))
-        #expect(table.takeMissed() == [])
+        _ = table.nextDueFiring(at: Timestamp(milliseconds: Int64(now) * 1000 + Limits.firingRetryDelay))
+        #expect(table.takeMissedFirings() == [])
     }
 
     @Test func reinstallingUnchangedPlanKeepsState() {
@@ -140,22 +143,22 @@ import Testing
             FiringRecord(time: Self.timestamp(20), outcome: .fired(TaskID(high: 1, low: 1))),
             for: Timetable.Due(name: "s", version: 1, time: Self.timestamp(20)))
         Self.install([Self.makePlan("a"), Self.makePlan()], in: &table)
-        #expect(table.states(of: "s").first?.recent.count == 1)
+        #expect(table.scheduleStates(named: "s").first?.recent.count == 1)
         #expect(Self.decideAll(&table, at: Self.timestamp(25)) == ["a1@10", "a1@20"])
         // A new version or a new term, as after the schedule returns from another home, resets the state.
         for plan in [Self.makePlan(version: 2, since: 22), Self.makePlan(version: 2, term: 2, since: 22)] {
             Self.install([plan], in: &table)
-            #expect(table.states(of: "s").first?.recent.isEmpty == true)
+            #expect(table.scheduleStates(named: "s").first?.recent.isEmpty == true)
             #expect(Self.decideAll(&table, at: Self.timestamp(43)) == ["s2@32", "s2@42"])
         }
         Self.install([], in: &table)
-        #expect(table.nextEvaluation == nil && table.nextDue(at: Self.timestamp(1000)) == nil)
+        #expect(table.nextEvaluation == nil && table.nextDueFiring(at: Self.timestamp(1000)) == nil)
     }
 
     @Test func pausedOrInvalidScheduleIsNeverDue() {
         var table = Self.makeTable(Self.makePlan("a", isPaused: true), Self.makePlan("odd"))
-        #expect(table.nextEvaluation == nil && table.nextDue(at: Self.timestamp(1000)) == nil)
-        #expect(table.states(of: nil).map(\.problem) == [nil, "no such time zone"])
+        #expect(table.nextEvaluation == nil && table.nextDueFiring(at: Self.timestamp(1000)) == nil)
+        #expect(table.scheduleStates(named: nil).map(\.problem) == [nil, "no such time zone"])
     }
 
     @Test func clockSetBackFiresNothingTwice() {
@@ -196,7 +199,7 @@ import Testing
                 FiringRecord(time: Self.timestamp(number), outcome: .skipped(TaskID(high: 1, low: 1))),
                 for: Timetable.Due(name: "s", version: 1, time: Self.timestamp(number)))
         }
-        #expect(table.states(of: "s").first?.recent.map(\.time) == (3...12).map { Self.timestamp($0) })
+        #expect(table.scheduleStates(named: "s").first?.recent.map(\.time) == (3...12).map { Self.timestamp($0) })
     }
 
     /// A new home continues after the last firing that the previous home decided.

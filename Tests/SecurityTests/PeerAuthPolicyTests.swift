@@ -41,7 +41,7 @@ import Testing
                 #expect(send(other, one, at: second).filter { $0 != .ignored } == [.gossip(ping[...])])
             }
             #expect(one.key(toDial: there, at: .zero + .seconds(3)) == (keys == [old] ? old : new))
-            #expect(other.mismatches(at: .zero + .seconds(3)).isEmpty)
+            #expect(other.persistentKeyMismatches(at: .zero + .seconds(3)).isEmpty)
         }
     }
 
@@ -72,8 +72,8 @@ import Testing
             let arrival = outsider.receive(notice[...], from: there, at: .zero + .seconds(second))
             #expect(arrival == (second == 1 ? .ignored : .mismatch(.init(address: there, keys: [old.id]), notice: nil)))
         }
-        #expect(member.mismatches(at: .zero + .seconds(3)).count == 1)
-        #expect(member.mismatches(at: .zero + .seconds(33)).isEmpty)
+        #expect(member.persistentKeyMismatches(at: .zero + .seconds(3)).count == 1)
+        #expect(member.persistentKeyMismatches(at: .zero + .seconds(33)).isEmpty)
     }
 
     @Test func mismatchNoticeIsNeverLongerThanTriggeringDatagram() throws {

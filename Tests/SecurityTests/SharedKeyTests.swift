@@ -84,7 +84,10 @@ import Testing
     /// Returns two sessions that have completed their handshake. The first updates its key after each record.
     private func makeConnectedSessions() throws -> (TLSSession, TLSSession) {
         let role = TLSSharedKeyRole(TestPolicy(key), recordsPerKey: 1)
-        let (a, b) = (try #require(try role.dial(Address(host: "127.0.0.1", port: 1))), try role.accept())
+        let (a, b) = (
+            try #require(try role.makeOutboundSession(to: Address(host: "127.0.0.1", port: 1))),
+            try role.makeInboundSession()
+        )
         var (bytes, isComplete) = ([UInt8](), false)
         for session in [a, b, a, b] {
             isComplete = try bytes.withUnsafeBytes {

@@ -16,7 +16,7 @@ import Testing
             }
             return Awaited(id: TaskID(high: 1, low: number), signal: name.joined())
         }
-        let text = try #require(AwaitedHeader.value(for: all))
+        let text = try #require(AwaitedHeader.headerValue(for: all))
         #expect(
             text.utf8.count <= HandlerLimits.awaitedHeaderBytes && text.utf8.allSatisfy { (0x20..<0x7F).contains($0) })
         let entries = try JSONParser.parse(Array(text.utf8)).elements
@@ -24,5 +24,5 @@ import Testing
         #expect(entries.count == all.count || text.utf8.count > HandlerLimits.awaitedHeaderBytes - 700)
     }
 
-    @Test func taskThatNeverWaitedHasNoHeader() { #expect(AwaitedHeader.value(for: []) == nil) }
+    @Test func taskThatNeverWaitedHasNoHeader() { #expect(AwaitedHeader.headerValue(for: []) == nil) }
 }

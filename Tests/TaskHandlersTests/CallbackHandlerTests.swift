@@ -23,8 +23,8 @@ import Testing
     }
 
     @Test func everySecretAddsASignature() throws {
-        let one = WebhookSecrets.random()
-        let two = WebhookSecrets.random()
+        let one = WebhookSecrets.generateSecret()
+        let two = WebhookSecrets.generateSecret()
         #expect(one != two)
         let both = try WebhookSecrets("# the new one first\n\(one)\n\n  \(two) \n")
         #expect(try WebhookSecrets("\u{FEFF}# the new one first\r\n\(one)\r\n\r\n  \(two) \r\n") == both)
@@ -53,7 +53,7 @@ import Testing
 
     @Test func messageIsSentUnchangedAndSigned() async throws {
         let server = try await TestServer { _ in .init(204) }
-        let secrets = try WebhookSecrets(WebhookSecrets.random())
+        let secrets = try WebhookSecrets(WebhookSecrets.generateSecret())
         let result = try await deliver(to: server.url + "/hook", secrets: secrets)
         #expect(result == Array("{\"status\":204}".utf8))
         let request = try #require(server.requests.first)
@@ -72,7 +72,7 @@ import Testing
     @Test(arguments: [(400, true), (404, true), (410, false), (302, true), (500, true), (503, true)])
     func onlyStatus410IsAPermanentFailure(status: Int, isRetryable: Bool) async throws {
         let server = try await TestServer { _ in .init(status, ["Location": "/elsewhere", "Retry-After": "9"]) }
-        let secrets = try WebhookSecrets(WebhookSecrets.random())
+        let secrets = try WebhookSecrets(WebhookSecrets.generateSecret())
         let error = try #require(
             await #expect(throws: HandlerError.self) { try await deliver(to: server.url, secrets: secrets) })
         #expect(error.isRetryable == isRetryable && server.requests.count == 1)

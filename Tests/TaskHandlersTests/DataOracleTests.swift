@@ -45,7 +45,9 @@ import Testing
         var reader = CSVReader(
             try TextInput(.bytes(Array(text.utf8)), nil, at: "the CSV"), delimiter: UInt8(ascii: ","), at: "the CSV")
         var records: [[String]] = []
-        while try reader.next() { records.append(try (0..<reader.fieldCount).map { try reader.text($0) }) }
+        while try reader.advanceToNextRecord() {
+            records.append(try (0..<reader.fieldCount).map { try reader.fieldText(at: $0) })
+        }
         return records
     }
 

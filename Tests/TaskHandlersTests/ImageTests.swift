@@ -32,7 +32,7 @@ import Testing
     ) throws {
         let geometry = ImageGeometry(
             width: width, height: height, fit: try #require(.init(rawValue: fit)), mayEnlarge: mayEnlarge)
-        let plan = geometry.plan(for: .init(width: sourceWidth, height: sourceHeight))
+        let plan = geometry.resizePlan(for: .init(width: sourceWidth, height: sourceHeight))
         #expect(plan.scaled == .init(width: scaledWidth, height: scaledHeight))
         #expect(plan.cropped == .init(width: croppedWidth, height: croppedHeight))
     }

@@ -28,7 +28,7 @@ import Testing
     }
 
     private func handler(_ type: String) throws -> any TaskHandler {
-        let all = BuiltinHandlers.all(
+        let all = BuiltinHandlers.makeAll(
             http: work.http, programs: work.path, secretDirectory: try SecretDirectory(vault.path))
         return try #require(all.first { $0.taskType == type })
     }

@@ -13,7 +13,7 @@ import Testing
     init() throws { work = try Workspace() }
 
     private func runSerialized(_ attempt: SubprocessAttempt) async -> SubprocessOutput {
-        await AttemptProcess.runAttempt(encoded: attempt.bytes, BuiltinHandlers.all(http: work.http))
+        await AttemptProcess.runAttempt(encoded: attempt.bytes, BuiltinHandlers.makeAll(http: work.http))
     }
 
     private func attempt(

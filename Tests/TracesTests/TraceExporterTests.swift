@@ -83,7 +83,7 @@ import Testing
         let exporter = try exporter(receiver, log)
         for task in tasks { exporter.enqueue(task, at: time) }
         exporter.start()
-        await exporter.finish(within: .seconds(20))
+        await exporter.flushAndStop(within: .seconds(20))
     }
 
     @Test func requestFollowsOTLP() async throws {
@@ -153,7 +153,7 @@ import Testing
             ])
         exporter.enqueue(TaskSpansTests.task(), at: Self.now)
         exporter.start()
-        await exporter.finish(within: .seconds(20))
+        await exporter.flushAndStop(within: .seconds(20))
         let attributes = [("service.name", service), ("service.instance.id", "node-1"), ("team", "a,b")]
             .map { #"{"key":"\#($0)","value":{"stringValue":"\#($1)"}}"# }.joined(separator: ",")
         let body = String(decoding: receiver.requests.first?.body ?? [], as: UTF8.self)

@@ -136,8 +136,8 @@ import Testing
             type: "t", payload: Array("[1]".utf8), priority: .high, queue: "q", expiry: 5,
             metadata: [.init(key: "a", value: "b")], fairnessKey: "f")
         #expect(try TaskSpec(encoded: spec.encoded) == spec)
-        let task = spec.task(
-            of: Firing(schedule: "s", version: 3, time: Timestamp(milliseconds: 5000)), delay: 2)
+        let task = spec.makeSpec(
+            forFiring: Firing(schedule: "s", version: 3, time: Timestamp(milliseconds: 5000)), delay: 2)
         #expect(try TaskSpec(encoded: task.encoded).firing == task.firing)
         #expect(throws: WireError.self) { try TaskSpec(encoded: spec.encoded + [0]) }
     }

@@ -30,24 +30,24 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
 
     @Test func idleNodeSendsAStealRequestToEveryPeer() {
         var thief = makeThief(3)
-        let requests = thief.makeRequests(localLoad(), at: .zero)
+        let requests = thief.makeStealRequests(for: localLoad(), at: .zero)
         #expect(requests.map(\.victim) == [node(2), node(3), node(4)])
         #expect(requests.allSatisfy { $0.wanted == 4 && $0.minimumPriority == 1 })
     }
 
     @Test func stealRequestsAreResentOnlyAfterTheyExpire() {
         var thief = makeThief(2)
-        let before = thief.makeRequests(localLoad(), at: .zero)
+        let before = thief.makeStealRequests(for: localLoad(), at: .zero)
         #expect(before.count == 2)
-        let between = thief.makeRequests(localLoad(), at: instantAtSeconds(0.9))
+        let between = thief.makeStealRequests(for: localLoad(), at: instantAtSeconds(0.9))
         #expect(between.isEmpty)
-        let after = thief.makeRequests(localLoad(), at: instantAtSeconds(1))
+        let after = thief.makeStealRequests(for: localLoad(), at: instantAtSeconds(1))
         #expect(after.count == 2)
     }
 
     @Test func stealRequestsAreSentToALimitedNumberOfPeers() {
         var thief = makeThief(Limits.victims + 5)
-        let result = thief.makeRequests(localLoad(), at: .zero)
+        let result = thief.makeStealRequests(for: localLoad(), at: .zero)
         #expect(result.count == Limits.victims)
     }
 
@@ -58,7 +58,7 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
             thief.setVictims([node(2), node(3)])
             thief.updateLoad(LoadDigest(ready: 10), of: node(2))
             thief.updateLoad(LoadDigest(ready: 100), of: node(3))
-            for request in thief.makeRequests(localLoad(free: 0), at: .zero) {
+            for request in thief.makeStealRequests(for: localLoad(free: 0), at: .zero) {
                 requestCounts[request.victim, default: 0] += 1
             }
         }
@@ -71,16 +71,16 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 100), of: node(2))
         // With 4 slots and 50 ms per task, 25 ms of work is two tasks.
-        let result = thief.makeRequests(localLoad(free: 0), at: .zero)
+        let result = thief.makeStealRequests(for: localLoad(free: 0), at: .zero)
         #expect(result.map(\.wanted) == [2])
     }
 
     @Test func nodeDoesNotStealIfNoSlotIsExpectedToFreeUp() {
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 100), of: node(2))
-        let stuck = thief.makeRequests(localLoad(free: 0, turning: 0), at: .zero)
+        let stuck = thief.makeStealRequests(for: localLoad(free: 0, turning: 0), at: .zero)
         #expect(stuck.isEmpty)
-        let turning = thief.makeRequests(localLoad(free: 0, turning: 2), at: .zero)
+        let turning = thief.makeStealRequests(for: localLoad(free: 0, turning: 2), at: .zero)
         #expect(turning.map(\.wanted) == [1])
     }
 
@@ -88,7 +88,7 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 100_000), of: node(2))
         for _ in 0..<100 { thief.recordTaskDuration(.milliseconds(1)) }
-        let wanted = thief.makeRequests(localLoad(free: 0), at: .zero).first?.wanted ?? 0
+        let wanted = thief.makeStealRequests(for: localLoad(free: 0), at: .zero).first?.wanted ?? 0
         #expect((90...110).contains(wanted))
     }
 
@@ -96,26 +96,26 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 100_000), of: node(2))
         for _ in 0..<1000 { thief.recordTaskDuration(.zero) }
-        let result = thief.makeRequests(localLoad(free: 0), at: .zero)
+        let result = thief.makeStealRequests(for: localLoad(free: 0), at: .zero)
         #expect(result.map(\.wanted) == [Limits.stolenTasks])
     }
 
     @Test func nodeWithEnoughStolenWorkRequestsNoMore() {
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 100), of: node(2))
-        let result = thief.makeRequests(localLoad(free: 0, held: 2, heldWork: .milliseconds(100)), at: .zero)
+        let result = thief.makeStealRequests(for: localLoad(free: 0, held: 2, heldWork: .milliseconds(100)), at: .zero)
         #expect(result.isEmpty)
     }
 
     @Test func noNewRequestIsSentWhileAGrantIsExpected() {
         var thief = makeThief(2)
         thief.updateLoad(LoadDigest(ready: 100), of: node(2))
-        let first = thief.makeRequests(localLoad(free: 0), at: .zero)
+        let first = thief.makeStealRequests(for: localLoad(free: 0), at: .zero)
         #expect(first.count == 1)
-        let before = thief.makeRequests(localLoad(free: 0), at: instantAtSeconds(0.01))
+        let before = thief.makeStealRequests(for: localLoad(free: 0), at: instantAtSeconds(0.01))
         #expect(before.isEmpty)
         thief.recordGrant(1, from: node(2), load: LoadDigest(ready: 98))
-        let after = thief.makeRequests(localLoad(free: 0), at: instantAtSeconds(0.02))
+        let after = thief.makeStealRequests(for: localLoad(free: 0), at: instantAtSeconds(0.02))
         #expect(after.count == 1)
     }
 
@@ -123,7 +123,7 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
     func busyNodeStealsOnlyTasksOfMuchHigherPriority(head: UInt8, steals: Bool) {
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 5, headPriority: head), of: node(2))
-        let requests = thief.makeRequests(localLoad(free: 1, ready: 10, head: 3), at: .zero)
+        let requests = thief.makeStealRequests(for: localLoad(free: 1, ready: 10, head: 3), at: .zero)
         #expect(requests.isEmpty == !steals)
         if steals { #expect(requests[0].minimumPriority == 5) }
     }
@@ -132,24 +132,24 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
     @Test func muchHigherPriorityTaskIsRequestedBeforeASlotIsFree() {
         var thief = makeThief(1)
         thief.updateLoad(LoadDigest(ready: 5, headPriority: 9), of: node(2))
-        let unknown = thief.makeRequests(localLoad(free: 0, turning: 0, ready: 10, head: 3), at: .zero)
+        let unknown = thief.makeStealRequests(for: localLoad(free: 0, turning: 0, ready: 10, head: 3), at: .zero)
         #expect(unknown.isEmpty, "the time until a slot is free is unknown")
-        let holding = thief.makeRequests(localLoad(free: 0, held: 1, ready: 10, head: 3), at: .zero)
+        let holding = thief.makeStealRequests(for: localLoad(free: 0, held: 1, ready: 10, head: 3), at: .zero)
         #expect(holding.isEmpty, "a task is already here")
-        let requests = thief.makeRequests(localLoad(free: 0, ready: 10, head: 3), at: .zero)
+        let requests = thief.makeStealRequests(for: localLoad(free: 0, ready: 10, head: 3), at: .zero)
         #expect(requests.map(\.wanted) == [1])
     }
 
     @Test func pausedNodeSendsNoStealRequests() {
         var thief = makeThief(2)
-        let result = thief.makeRequests(localLoad(isPaused: true), at: .zero)
+        let result = thief.makeStealRequests(for: localLoad(isPaused: true), at: .zero)
         #expect(result.isEmpty)
     }
 
     @Test func removedPeersReceiveNoStealRequests() {
         var thief = makeThief(2)
         thief.setVictims([node(3)])
-        let result = thief.makeRequests(localLoad(), at: .zero)
+        let result = thief.makeStealRequests(for: localLoad(), at: .zero)
         #expect(result.map(\.victim) == [node(3)])
     }
 }
@@ -157,8 +157,8 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
 @Suite struct StealRequestQueueTests {
     @Test func requestsAreServedInArrivalOrder() {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 3, minimumPriority: 1, at: .zero)
-        queue.park(node(3), wanted: 3, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 3, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(3), wanted: 3, minimumPriority: 1, at: .zero)
         let before = queue.nextRequest(ready: 1, at: .zero)
         #expect(before?.request.thief == node(2))
         queue.recordGrant(1, remaining: 1)
@@ -168,7 +168,7 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
 
     @Test func partlyServedRequestStaysQueuedOnlyIfNoTasksRemain() {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 3, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 3, minimumPriority: 1, at: .zero)
         queue.recordGrant(1, remaining: 0)
         let result = queue.nextRequest(ready: 9, at: .zero)
         #expect(result?.request.wanted == 2)
@@ -179,15 +179,15 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
     @Test(arguments: [(ready: 1, limit: 1), (2, 1), (3, 1), (30, 10), (300, 50)])
     func grantIsLimitedToAFairShareOfReadyTasks(ready: Int, limit: Int) {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 50, minimumPriority: 1, at: .zero)
-        queue.park(node(3), wanted: 50, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 50, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(3), wanted: 50, minimumPriority: 1, at: .zero)
         let result = queue.nextRequest(ready: ready, at: .zero)
         #expect(result?.limit == limit)
     }
 
     @Test func requestStaysQueuedWhileNoTaskIsReady() {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 1, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 1, minimumPriority: 1, at: .zero)
         let result = queue.nextRequest(ready: 0, at: .zero)
         #expect(result == nil)
         #expect(!queue.isEmpty)
@@ -195,7 +195,7 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
 
     @Test func requestExpiresAfterOneSecond() {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 1, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 1, minimumPriority: 1, at: .zero)
         let before = queue.nextRequest(ready: 1, at: instantAtSeconds(0.99))
         #expect(before != nil)
         let after = queue.nextRequest(ready: 1, at: instantAtSeconds(1))
@@ -205,33 +205,35 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
 
     @Test func aLaterRequestReplacesTheEarlierOne() {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 1, minimumPriority: 1, at: .zero)
-        queue.park(node(2), wanted: 9, minimumPriority: 7, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 1, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 9, minimumPriority: 7, at: .zero)
         let before = queue.nextRequest(ready: 100, at: .zero)
         #expect(before?.request.wanted == 9)
         let after = queue.nextRequest(ready: 100, at: .zero)
         #expect(after?.request.minimumPriority == 7)
-        queue.park(node(2), wanted: 0, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 0, minimumPriority: 1, at: .zero)
         #expect(queue.isEmpty)
     }
 
     @Test func fullyServedRequestIsRemoved() {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 2, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 2, minimumPriority: 1, at: .zero)
         queue.recordGrant(2, remaining: 0)
         #expect(queue.isEmpty)
     }
 
     @Test func removingAThiefDropsItsRequest() {
         var queue = StealRequestQueue()
-        queue.park(node(2), wanted: 2, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), wanted: 2, minimumPriority: 1, at: .zero)
         queue.remove(node(2))
         #expect(queue.isEmpty)
     }
 
     @Test func queuedRequestsAreLimitedInNumber() {
         var queue = StealRequestQueue()
-        for number in 0..<Limits.members + 10 { queue.park(node(number), wanted: 1, minimumPriority: 1, at: .zero) }
+        for number in 0..<Limits.members + 10 {
+            queue.enqueueRequest(from: node(number), wanted: 1, minimumPriority: 1, at: .zero)
+        }
         var served = 0
         while queue.nextRequest(ready: 1, at: .zero) != nil {
             queue.recordGrant(1, remaining: 1)

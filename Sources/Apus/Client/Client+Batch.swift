@@ -20,7 +20,7 @@ extension Client {
             var options = options
             options.idempotencyKey = options.idempotencyKey.map { "\($0)/\(index)" }
             return BatchRequest.Body(
-                index: index, json: try Submission(parameters, options.withIdempotencyKey()).json())
+                index: index, json: try Submission(parameters, options.withIdempotencyKey()).encodedJSON())
         }
         var bodies = all[...]
         var ids = [String?](repeating: nil, count: all.count)

@@ -29,8 +29,9 @@ extension Client {
             times: times, jitter: jitter.seconds, overlap: overlap, catchUp: catchUp, paused: paused,
             task: Submission(parameters, options.merging(defaults: Parameters.options.applicableToSchedule)))
         let response = try await cluster.sendWithRetry(
-            "PUT", Schedule.path(name), try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(body),
-            headers: DeclaredTypes.header(of: DeclaredTypes.types(in: parameters)))
+            "PUT", Schedule.urlPath(forName: name),
+            try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(body),
+            headers: DeclaredTypes.header(of: DeclaredTypes.taskTypes(in: parameters)))
         return try JSON.decoder().decode(Schedule.self, from: response)
     }
 
@@ -38,7 +39,7 @@ extension Client {
     public func schedule(_ name: String) async throws -> Schedule? {
         do {
             return try JSON.decoder().decode(
-                Schedule.self, from: try await cluster.sendWithRetry("GET", Schedule.path(name)))
+                Schedule.self, from: try await cluster.sendWithRetry("GET", Schedule.urlPath(forName: name)))
         } catch let error as Refused where error.status == 404 {
             return nil
         }
@@ -54,7 +55,7 @@ extension Client {
 
     /// Deletes a schedule if it exists. Tasks that it has already submitted are not affected.
     public func removeSchedule(_ name: String) async throws {
-        do { _ = try await cluster.sendWithRetry("DELETE", Schedule.path(name)) } catch let error as Refused
+        do { _ = try await cluster.sendWithRetry("DELETE", Schedule.urlPath(forName: name)) } catch let error as Refused
             where error.status == 404
         {}
     }
@@ -125,7 +126,7 @@ extension Client {
             problem = try container.decodeIfPresent(String.self, forKey: .problem)
         }
 
-        fileprivate static func path(_ name: String) throws -> String {
+        fileprivate static func urlPath(forName name: String) throws -> String {
             "/api/schedules/\(try Client.escapedPathSegment(name))"
         }
     }

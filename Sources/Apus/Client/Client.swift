@@ -21,8 +21,9 @@ public struct Client: Sendable {
     public func submit<Parameters: TaskParameters>(
         _ parameters: Parameters, options: TaskOptions = TaskOptions()
     ) async throws -> TaskHandle<Parameters> {
-        let body = try Submission(parameters, options.merging(defaults: Parameters.options).withIdempotencyKey()).json()
-        let headers = DeclaredTypes.header(of: DeclaredTypes.types(in: parameters))
+        let body = try Submission(parameters, options.merging(defaults: Parameters.options).withIdempotencyKey())
+            .encodedJSON()
+        let headers = DeclaredTypes.header(of: DeclaredTypes.taskTypes(in: parameters))
         let response = try await TracePropagation.withSubmitSpan(Parameters.taskType) {
             try await cluster.sendWithRetry("POST", "/api/tasks", body, headers: headers)
         }

@@ -22,7 +22,7 @@ struct Submission<Parameters: TaskParameters>: Encodable {
         try container.encode(parameters, forKey: .payload)
     }
 
-    func json() throws -> Data { try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(self) }
+    func encodedJSON() throws -> Data { try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(self) }
 }
 
 extension TaskOptions {
@@ -53,7 +53,7 @@ enum DeclaredTypes {
     }
 
     /// Returns the type of a task, or the types in the nested workflow that it starts.
-    static func types<Parameters: TaskParameters>(in task: Parameters) -> Set<String> {
+    static func taskTypes<Parameters: TaskParameters>(in task: Parameters) -> Set<String> {
         (task as? NestedWorkflow)?.types ?? [Parameters.taskType]
     }
 }

@@ -98,10 +98,10 @@ extension Date {
         guard let match = text.wholeMatch(of: form) else { return nil }
         let (_, day, time, fraction, zone) = match.output
         // Dropped: nil reports the parse failure.
-        func parsed(_ text: String) -> Date? { try? Date(text, strategy: .iso8601) }
+        func parseISO8601(_ text: String) -> Date? { try? Date(text, strategy: .iso8601) }
         // The parser would accept February 30 as a day in March.
-        guard let midnight = parsed("\(day)T00:00:00Z"), midnight.rfc3339.hasPrefix(day),
-            let date = parsed("\(day)T\(time)\(zone.uppercased())")
+        guard let midnight = parseISO8601("\(day)T00:00:00Z"), midnight.rfc3339.hasPrefix(day),
+            let date = parseISO8601("\(day)T\(time)\(zone.uppercased())")
         else { return nil }
         self = date + (fraction.flatMap { Double("0\($0)") } ?? 0)
     }

@@ -55,7 +55,7 @@ extension Handlers {
     ) {
         precondition((1...1000).contains(count), "the chunk size must be between 1 and 1000, got \(count)")
         let chunks = ChunkCollector(count: count, maxWait: maxWait, run: run)
-        register(type, chunkSize: count) { task, context in try await chunks.handle(task, context) }
+        register(type, chunkSize: count) { task, context in try await chunks.addToChunkAndWait(task, context) }
     }
 }
 
@@ -88,7 +88,7 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         self.run = run
     }
 
-    func handle(_ task: Parameters, _ context: TaskContext) async throws -> Parameters.Output {
+    func addToChunkAndWait(_ task: Parameters, _ context: TaskContext) async throws -> Parameters.Output {
         lastID += 1
         let id = lastID
         return try await withTaskCancellationHandler {

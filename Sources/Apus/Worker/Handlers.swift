@@ -149,7 +149,7 @@ public struct TaskContext: Sendable {
     /// - Throws: `CancellationError` if the attempt is no longer current, or `Unavailable` if no node can store the
     ///   checkpoint.
     public func save(_ checkpoint: some Encodable & Sendable) async throws {
-        try await progressReporter.save(checkpoint)
+        try await progressReporter.saveCheckpoint(checkpoint)
     }
 
     /// Returns the last checkpoint saved by an earlier attempt, or `nil` if there is none.

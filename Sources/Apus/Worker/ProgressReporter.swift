@@ -54,7 +54,7 @@ final class ProgressReporter: Sendable {
         }
     }
 
-    func save(_ checkpoint: some Encodable & Sendable) async throws {
+    func saveCheckpoint(_ checkpoint: some Encodable & Sendable) async throws {
         do {
             _ = try await cluster.sendWithRetry(
                 "POST", path, try JSON.encoder().encode(CheckpointBody(checkpoint: checkpoint)))

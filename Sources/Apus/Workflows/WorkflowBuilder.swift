@@ -137,8 +137,8 @@ public struct WorkflowBuilder: Sendable {
     ) throws -> (json: Data, parents: Int) {
         var options = options
         if !parents.isEmpty { options.dependsOn = parents.map(\.ref) + (options.dependsOn ?? []) }
-        types.formUnion(DeclaredTypes.types(in: task))
-        let json = try Submission(task, options.merging(defaults: Parameters.options)).json()
+        types.formUnion(DeclaredTypes.taskTypes(in: task))
+        let json = try Submission(task, options.merging(defaults: Parameters.options)).encodedJSON()
         return (json.addingJSONMember("ref", try JSON.encoder().encode(ref)), options.dependsOn?.count ?? 0)
     }
 
@@ -146,11 +146,11 @@ public struct WorkflowBuilder: Sendable {
     /// type's options.
     private mutating func encodeFollowUp<Parameters: TaskParameters>(_ task: Parameters) throws -> Data {
         let all = Parameters.options
-        types.formUnion(DeclaredTypes.types(in: task))
+        types.formUnion(DeclaredTypes.taskTypes(in: task))
         let options = TaskOptions(
             queue: all.queue, priority: all.priority, maxRetries: all.maxRetries, timeout: all.timeout, retry: all.retry
         )
-        return try Submission(task, options).json()
+        return try Submission(task, options).encodedJSON()
     }
 }
 

@@ -22,15 +22,15 @@ public struct SeededGenerator: RandomNumberGenerator, Sendable {
     }
 
     public mutating func next() -> UInt64 {
-        func rotate(_ x: UInt64, _ k: UInt64) -> UInt64 { (x << k) | (x >> (64 - k)) }
-        let result = rotate(b &* 5, 7) &* 9
+        func rotateLeft(_ x: UInt64, by k: UInt64) -> UInt64 { (x << k) | (x >> (64 - k)) }
+        let result = rotateLeft(b &* 5, by: 7) &* 9
         let t = b << 17
         c ^= a
         d ^= b
         b ^= c
         a ^= d
         c ^= t
-        d = rotate(d, 45)
+        d = rotateLeft(d, by: 45)
         return result
     }
 

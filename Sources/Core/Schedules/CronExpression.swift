@@ -47,7 +47,7 @@ public struct CronExpression: Hashable, Sendable {
         func isWildcard(_ field: String) -> Bool { field.hasPrefix("*") || field.hasPrefix("?") }
         hasWildcardTime = isWildcard(fields[1]) || isWildcard(fields[2])
         isEitherDayEnough = !isWildcard(fields[3]) && !isWildcard(fields[5])
-        guard firstMatch(from: 0, before: Limits.cronHorizonDays * CivilTime.daySeconds) != nil else {
+        guard firstMatchingLocalTime(from: 0, before: Limits.cronHorizonDays * CivilTime.daySeconds) != nil else {
             throw ScheduleError("\"\(text)\" never matches, because that date does not exist")
         }
     }
@@ -79,7 +79,7 @@ public struct CronExpression: Hashable, Sendable {
 
     /// Returns the first matching local time in `local..<limit`. All times are seconds since 1970-01-01 on the local
     /// wall clock.
-    func firstMatch(from local: Int64, before limit: Int64) -> Int64? {
+    func firstMatchingLocalTime(from local: Int64, before limit: Int64) -> Int64? {
         var day = CivilTime.day(ofSecond: local)
         var second = Int(local - day * CivilTime.daySeconds)
         while day * CivilTime.daySeconds < limit {

@@ -20,31 +20,34 @@ public struct CronTimes: Hashable, Sendable {
     }
 
     /// Returns the first firing time after `time`, or nil if there is none according to the known time zone rules.
-    public func next(after time: Timestamp) -> Timestamp? {
+    public func nextFiring(after time: Timestamp) -> Timestamp? {
         let second = (time.milliseconds - CivilTime.modulo(time.milliseconds, 1000)) / 1000
-        return next(from: second + 1).map { Timestamp(milliseconds: $0 * 1000) }
+        return nextFiringSecond(atOrAfter: second + 1).map { Timestamp(milliseconds: $0 * 1000) }
     }
 
     /// Returns the first firing time at or after `start`, in seconds since 1970. Searches each span with a constant UTC
     /// offset in turn.
-    private func next(from start: Int64) -> Int64? {
+    private func nextFiringSecond(atOrAfter start: Int64) -> Int64? {
         let horizon = start + Limits.cronHorizonDays * CivilTime.daySeconds
         var from = start
         while from < horizon {
-            let span = zone.span(at: from)
+            let span = zone.offsetSpan(containing: from)
             let end = min(span.end ?? horizon, horizon)
             var local = from + span.offset
             if !expression.hasWildcardTime, let change = span.start {
                 let before = change + span.previousOffset
                 let after = change + span.offset
                 // A matching time that the clock skipped fires at the moment of the change.
-                if from == change, before < after, expression.firstMatch(from: before, before: after) != nil {
+                if from == change, before < after, expression.firstMatchingLocalTime(from: before, before: after) != nil
+                {
                     return from
                 }
                 // Local times that the clock repeats have already fired.
                 if after < before { local = max(local, before) }
             }
-            if let found = expression.firstMatch(from: local, before: end + span.offset) { return found - span.offset }
+            if let found = expression.firstMatchingLocalTime(from: local, before: end + span.offset) {
+                return found - span.offset
+            }
             from = end
         }
         return nil

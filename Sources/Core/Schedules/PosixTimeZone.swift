@@ -36,7 +36,7 @@ struct PosixTimeZone {
     init(_ text: [UInt8]) { self.text = text }
 
     /// Returns the clock changes that the rule defines after `last`, the time of the file's last explicit change.
-    mutating func changes(after last: Int64?) throws(ScheduleError) -> [TimeZoneRules.Change] {
+    mutating func clockChanges(after last: Int64?) throws(ScheduleError) -> [TimeZoneRules.Change] {
         guard !text.isEmpty else { return [] }
         try skipZoneName()
         let standard = -(try parseTime())
@@ -82,28 +82,28 @@ struct PosixTimeZone {
     private mutating func parseRule() throws(ScheduleError) -> (day: Day, time: Int64) {
         try expect(",")
         let day: Day
-        if accept("M") {
+        if consumeIfPresent("M") {
             let month = try parseNumber(in: 1...12)
             try expect(".")
             let week = try parseNumber(in: 1...5)
             try expect(".")
             day = .weekday(try parseNumber(in: 0...6), week: week, month: month)
-        } else if accept("J") {
+        } else if consumeIfPresent("J") {
             day = .julian(try parseNumber(in: 1...365))
         } else {
             day = .ofYear(try parseNumber(in: 0...365))
         }
-        return (day, accept("/") ? try parseTime() : 7200)
+        return (day, consumeIfPresent("/") ? try parseTime() : 7200)
     }
 
     /// Parses `[+-]hh[:mm[:ss]]`, and returns the value in seconds.
     private mutating func parseTime() throws(ScheduleError) -> Int64 {
-        let isNegative = accept("-")
-        if !isNegative { _ = accept("+") }
+        let isNegative = consumeIfPresent("-")
+        if !isNegative { _ = consumeIfPresent("+") }
         var seconds = try parseNumber(in: 0...167) * 3600
-        if accept(":") {
+        if consumeIfPresent(":") {
             seconds += try parseNumber(in: 0...59) * 60
-            if accept(":") { seconds += try parseNumber(in: 0...59) }
+            if consumeIfPresent(":") { seconds += try parseNumber(in: 0...59) }
         }
         return isNegative ? -seconds : seconds
     }
@@ -124,13 +124,15 @@ struct PosixTimeZone {
         return value
     }
 
-    private mutating func accept(_ character: Unicode.Scalar) -> Bool {
+    private mutating func consumeIfPresent(_ character: Unicode.Scalar) -> Bool {
         guard position < text.count, text[position] == UInt8(ascii: character) else { return false }
         position += 1
         return true
     }
 
     private mutating func expect(_ character: Unicode.Scalar) throws(ScheduleError) {
-        guard accept(character) else { throw ScheduleError("the TZ rule on its last line is missing \"\(character)\"") }
+        guard consumeIfPresent(character) else {
+            throw ScheduleError("the TZ rule on its last line is missing \"\(character)\"")
+        }
     }
 }

@@ -31,7 +31,7 @@ extension ScheduleTiming {
     private func hasMoreFirings(than count: Int, after time: Timestamp, upTo limit: Timestamp) -> Bool {
         var time = time
         for _ in 0...count {
-            guard let found = next(after: time), found <= limit else { return false }
+            guard let found = nextFiring(after: time), found <= limit else { return false }
             time = found
         }
         return true

@@ -7,9 +7,9 @@ public enum ScheduleTiming: Hashable, Sendable {
     case interval(milliseconds: Int64, from: Timestamp)
 
     /// Returns the first firing after `time`, or nil if there are no more firings.
-    public func next(after time: Timestamp) -> Timestamp? {
+    public func nextFiring(after time: Timestamp) -> Timestamp? {
         switch self {
-        case .cron(let times): return times.next(after: time)
+        case .cron(let times): return times.nextFiring(after: time)
         case .interval(let milliseconds, let start):
             precondition(milliseconds > 0, "The interval must be positive.")
             guard time >= start else { return start }
@@ -22,7 +22,7 @@ public enum ScheduleTiming: Hashable, Sendable {
     /// firing in about 40 steps for any range.
     func lastFiring(after earliest: Timestamp, upTo latest: Timestamp) -> Timestamp? {
         func nextFiringInRange(after time: Int64) -> Timestamp? {
-            next(after: Timestamp(milliseconds: time)).flatMap { $0 <= latest ? $0 : nil }
+            nextFiring(after: Timestamp(milliseconds: time)).flatMap { $0 <= latest ? $0 : nil }
         }
         guard var found = nextFiringInRange(after: earliest.milliseconds) else { return nil }
         var (low, high) = (earliest.milliseconds, latest.milliseconds)
@@ -66,7 +66,7 @@ public struct DueFirings: Hashable, Sendable {
         times = []
         evaluatedUpTo = last
         guard now > last else { return }
-        let punctual = max(last, Self.lateCutoff(at: now))
+        let punctual = max(last, Self.missedFiringCutoff(at: now))
         switch catchUp {
         case .none: evaluatedUpTo = punctual
         case .one:
@@ -75,7 +75,7 @@ public struct DueFirings: Hashable, Sendable {
         case .all: break
         }
         while times.count < Limits.firingsAtOnce {
-            guard let next = timing.next(after: evaluatedUpTo), next <= now else {
+            guard let next = timing.nextFiring(after: evaluatedUpTo), next <= now else {
                 evaluatedUpTo = now
                 return
             }
@@ -85,7 +85,7 @@ public struct DueFirings: Hashable, Sendable {
     }
 
     /// Returns the time at or before which a due firing counts as missed.
-    static func lateCutoff(at now: Timestamp) -> Timestamp {
+    static func missedFiringCutoff(at now: Timestamp) -> Timestamp {
         Timestamp(milliseconds: now.milliseconds - Limits.scheduleGrace - 1)
     }
 

@@ -53,7 +53,7 @@ public struct TimeZoneRules: Hashable, Sendable {
         self.init(name: name, initialOffset: content.initialOffset, changes: content.changes)
     }
 
-    func span(at time: Int64) -> Span {
+    func offsetSpan(containing time: Int64) -> Span {
         var (low, high) = (0, changes.count)
         while low < high {
             let middle = (low + high) / 2
@@ -68,7 +68,7 @@ public struct TimeZoneRules: Hashable, Sendable {
 
     /// Returns whether `name` is a well-formed zone name, which cannot escape the time zone directory when used as a
     /// path.
-    public static func isValid(_ name: String) -> Bool {
+    public static func isValidZoneName(_ name: String) -> Bool {
         (1...Limits.nameBytes).contains(name.utf8.count)
             && name.split(separator: "/", omittingEmptySubsequences: false).allSatisfy { part in
                 part.first?.isLetter == true
@@ -129,7 +129,7 @@ private struct TimeZoneReader {
         if width == 8 {
             try skip(header.letterCount + header.standardCount + header.utcCount)
             var footer = PosixTimeZone(try readFooter())
-            changes += try footer.changes(after: times.last)
+            changes += try footer.clockChanges(after: times.last)
         }
         return (offsets[0], changes)
     }

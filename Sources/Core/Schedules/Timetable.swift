@@ -9,7 +9,7 @@ public import ApusPrimitives
 /// - A schedule's firings are decided in order. A firing that cannot be decided blocks the later ones, and is retried
 ///   after `Limits.firingRetryDelay`. The retry recomputes the due times, so the catch-up policy applies to firings
 ///   that have become late.
-/// - A firing that is too late for the catch-up policy is recorded as missed, and reported once (`takeMissed`).
+/// - A firing that is too late for the catch-up policy is recorded as missed, and reported once (`takeMissedFirings`).
 /// - A schedule is not evaluated if it is paused, or if this node cannot compute its times. Resuming creates a new
 ///   version that starts at that moment, so firings during the pause do not count as missed.
 public struct Timetable: Sendable {
@@ -82,7 +82,7 @@ public struct Timetable: Sendable {
         /// The reason why the last firing in `recent` was missed.
         var missReason: String?
 
-        mutating func appendRecent(_ firing: FiringRecord) {
+        mutating func appendRecentFiring(_ firing: FiringRecord) {
             recent.append(firing)
             recent.removeFirst(max(0, recent.count - Limits.recentFirings))
         }
@@ -130,7 +130,7 @@ public struct Timetable: Sendable {
 
     /// Returns the next due firing, or nil if none is due. The caller must call `markDecided` or `scheduleRetry` before
     /// calling this method again.
-    public mutating func nextDue(at now: Timestamp) -> Due? {
+    public mutating func nextDueFiring(at now: Timestamp) -> Due? {
         for index in rows.indices {
             rewindIfClockWentBack(index, to: now)
             while let evaluateAt = rows[index].evaluateAt, evaluateAt <= now, let timing = rows[index].timing {
@@ -164,29 +164,31 @@ public struct Timetable: Sendable {
         func isUndecided(_ time: Timestamp) -> Bool { !decided.contains { $0.from <= time && time <= $0.to } }
         switch catchUp {
         case .none:
-            recordMissed(
-                index, timing.recentFirings(after: start, upTo: DueFirings.lateCutoff(at: now)).filter(isUndecided))
+            recordMissedFirings(
+                index,
+                timing.recentFirings(after: start, upTo: DueFirings.missedFiringCutoff(at: now)).filter(isUndecided))
         // The last missed firing runs in place of all missed firings.
         case .one: break
         case .all:
-            recordMissed(index, timing.recentFirings(after: rows[index].evaluatedUpTo, upTo: start).filter(isUndecided))
+            recordMissedFirings(
+                index, timing.recentFirings(after: rows[index].evaluatedUpTo, upTo: start).filter(isUndecided))
         }
         rows[index].pending = due.times.filter(isUndecided)[...]
         rows[index].horizon = due.evaluatedUpTo
         if rows[index].pending.isEmpty { scheduleNextEvaluation(index, timing) }
     }
 
-    private mutating func recordMissed(_ index: Int, _ times: [Timestamp]) {
+    private mutating func recordMissedFirings(_ index: Int, _ times: [Timestamp]) {
         guard let last = times.last else { return }
         // Missed times are never evaluated again, even if the next firing fails.
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, last)
-        for time in times { rows[index].appendRecent(FiringRecord(time: time, outcome: .missed)) }
+        for time in times { rows[index].appendRecentFiring(FiringRecord(time: time, outcome: .missed)) }
         rows[index].missReason = rows[index].problem
         missed.append(Missed(name: rows[index].plan.name, times: times, reason: rows[index].problem))
     }
 
     /// Removes and returns the firings that were found to be missed since the last call.
-    public mutating func takeMissed() -> [Missed] {
+    public mutating func takeMissedFirings() -> [Missed] {
         defer { missed = [] }
         return missed
     }
@@ -203,7 +205,7 @@ public struct Timetable: Sendable {
     private mutating func scheduleNextEvaluation(_ index: Int, _ timing: ScheduleTiming) {
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, rows[index].horizon)
         rows[index].problem = nil
-        rows[index].evaluateAt = timing.next(after: rows[index].evaluatedUpTo)
+        rows[index].evaluateAt = timing.nextFiring(after: rows[index].evaluatedUpTo)
     }
 
     /// Records that a firing is decided, although the decision may not be committed yet.
@@ -217,7 +219,7 @@ public struct Timetable: Sendable {
     }
 
     private mutating func recordDecidedTime(_ time: Timestamp, _ index: Int, _ timing: ScheduleTiming) {
-        if let last = rows[index].decided.indices.last, timing.next(after: rows[index].decided[last].to) == time {
+        if let last = rows[index].decided.indices.last, timing.nextFiring(after: rows[index].decided[last].to) == time {
             rows[index].decided[last].to = time
         } else {
             rows[index].decided.append(DecidedRange(from: time, to: time))
@@ -236,7 +238,7 @@ public struct Timetable: Sendable {
     /// Adds a firing's committed outcome to the schedule's recent firings.
     public mutating func recordFiring(_ firing: FiringRecord, for due: Due) {
         guard let index = index(of: due) else { return }
-        rows[index].appendRecent(firing)
+        rows[index].appendRecentFiring(firing)
     }
 
     private func index(of due: Due) -> Int? {
@@ -250,7 +252,7 @@ public struct Timetable: Sendable {
     }
 
     /// Returns the state of the named schedule, or of all schedules on this node if `name` is nil.
-    public func states(of name: String?) -> [State] {
+    public func scheduleStates(named name: String?) -> [State] {
         rows.filter { name == nil || $0.plan.name == name }.map {
             State(name: $0.plan.name, version: $0.plan.version, recent: $0.recent, problem: $0.problem)
         }

@@ -132,11 +132,11 @@ public struct View: Hashable, Sendable {
     public func member(_ name: NodeName) -> Member? { members.first { $0.id.name == name } }
     public func member(_ id: NodeID) -> Member? { members.first { $0.id == id } }
     /// Returns the ledger whose primary makes the decisions about the shard's keys.
-    public func home(of shard: KeyShard) -> LedgerAssignment? { ledger(shards[Int(shard.rawValue)]) }
+    public func homeLedger(of shard: KeyShard) -> LedgerAssignment? { ledger(shards[Int(shard.rawValue)]) }
     public func shards(of ledger: LedgerID) -> Set<KeyShard> {
         Set(shards.indices.lazy.filter { shards[$0] == ledger }.map { KeyShard(rawValue: UInt8($0)) })
     }
-    public func moves(from ledger: LedgerID) -> [ShardMove] {
+    public func shardMoves(from ledger: LedgerID) -> [ShardMove] {
         moves.filter { shards[Int($0.shard.rawValue)] == ledger }
     }
     public func ledger(_ id: LedgerID) -> LedgerAssignment? { ledgers.first { $0.id == id } }

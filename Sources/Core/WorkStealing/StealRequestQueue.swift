@@ -24,7 +24,7 @@ public struct StealRequestQueue: Sendable {
     /// The total number of tasks that the waiting thieves have requested.
     public var wanted: Int { requests.reduce(0) { $0 + $1.wanted } }
 
-    public mutating func park(_ thief: NodeID, wanted: Int, minimumPriority: UInt8, at now: Instant) {
+    public mutating func enqueueRequest(from thief: NodeID, wanted: Int, minimumPriority: UInt8, at now: Instant) {
         let request = Request(
             thief: thief, wanted: min(wanted, Limits.stolenTasks), minimumPriority: minimumPriority,
             expiresAt: now + Limits.stealRequestTimeout)
@@ -36,7 +36,7 @@ public struct StealRequestQueue: Sendable {
     }
 
     /// Requeues a request that could not be served, with its original expiry time.
-    public mutating func putBack(_ request: Request) {
+    public mutating func requeue(_ request: Request) {
         if !requests.contains(where: { $0.thief == request.thief }) { requests.append(request) }
     }
 

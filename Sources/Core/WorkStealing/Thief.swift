@@ -113,7 +113,7 @@ public struct Thief: Sendable {
 
     /// Returns the steal requests to send now. Call this when a slot becomes free, a grant arrives or a peer's load
     /// changes, and periodically because requests expire.
-    public mutating func makeRequests(_ local: LocalLoad, at now: Instant) -> [Request] {
+    public mutating func makeStealRequests(for local: LocalLoad, at now: Instant) -> [Request] {
         guard !local.isPaused, !victims.isEmpty else { return [] }
         for index in victims.indices where now - victims[index].requestedAt >= Limits.stealRequestTimeout {
             victims[index].outstanding = 0
@@ -123,12 +123,12 @@ public struct Thief: Sendable {
         var requests: [Request] = []
         let expected = victims.reduce(0) { $0 + ($1.ready > 0 ? $1.outstanding : 0) }
         if wanted > expected, let index = pickBusierVictim() {
-            addRequest(index, wanted, 1, now, &requests)
+            addRequest(toVictimAt: index, wanted: wanted, minimumPriority: 1, at: now, into: &requests)
         }
         guard local.freeSlots > 0 else { return requests }
         // Park requests only for the free slots, so that a burst of submissions does not pile up on this node.
         for index in victims.indices.prefix(Limits.victims) where victims[index].outstanding == 0 {
-            addRequest(index, local.freeSlots, 1, now, &requests)
+            addRequest(toVictimAt: index, wanted: local.freeSlots, minimumPriority: 1, at: now, into: &requests)
         }
         return requests
     }
@@ -141,7 +141,9 @@ public struct Thief: Sendable {
             !victims[index].isDraining
         else { return [] }
         var requests: [Request] = []
-        addRequest(index, slots, local.headPriority + Limits.priorityGap, now, &requests)
+        addRequest(
+            toVictimAt: index, wanted: slots, minimumPriority: local.headPriority + Limits.priorityGap, at: now,
+            into: &requests)
         return requests
     }
 
@@ -155,7 +157,8 @@ public struct Thief: Sendable {
     }
 
     private mutating func addRequest(
-        _ index: Int, _ wanted: Int, _ minimum: UInt8, _ now: Instant, _ requests: inout [Request]
+        toVictimAt index: Int, wanted: Int, minimumPriority minimum: UInt8, at now: Instant,
+        into requests: inout [Request]
     ) {
         victims[index].outstanding = wanted
         victims[index].requestedAt = now

@@ -190,16 +190,17 @@ public final class Journal: @unchecked Sendable {
     // MARK: - Clock, status and closing
 
     /// Returns the timestamp for a group that was started `age` ago, in microseconds since 1970.
-    func timestamp(before age: Duration) -> UInt64 {
+    func groupTimestamp(forAge age: Duration) -> UInt64 {
         clock.microseconds(at: scheduler.boottime) &- UInt64(max(0, age.nanoseconds) / 1000)
     }
 
     /// Persists a correction if the wall clock has been adjusted. Must be called every second.
-    public func checkWallClock() {
+    public func recordWallClockAdjustmentIfNeeded() {
         guard failure == nil, lifecycle == .open,
-            let difference = clock.offsetToRecord(from: scheduler.microsecondsSince1970, at: scheduler.boottime)
+            let difference = clock.unrecordedOffset(
+                fromWallClock: scheduler.microsecondsSince1970, at: scheduler.boottime)
         else { return }
-        clockCorrections.add(difference, from: startPosition)
+        clockCorrections.addCorrection(microseconds: difference, from: startPosition)
         // A failed write is not fatal, because it only leaves the timestamps uncorrected.
         volume.replace(ClockCorrections.file, with: clockCorrections.bytes) { [observe] result in
             if case .failure(let error) = result { observe(.clockCorrectionFailed(error)) }

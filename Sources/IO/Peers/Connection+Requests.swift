@@ -24,7 +24,7 @@ extension Connection {
     }
 
     /// Sends the frames that were queued before the link opened, except requests that have timed out.
-    func sendWaiting() {
+    func sendFramesQueuedBeforeOpen() {
         let now = links.scheduler.now
         for (number, frame) in waiting {
             if number == 0 {
@@ -39,7 +39,7 @@ extension Connection {
     }
 
     func handleResponse(_ envelope: Envelope) {
-        if let entry = requests.take(envelope.number) {
+        if let entry = requests.takeRequest(number: envelope.number) {
             let remoteError = RemoteError(envelope.frame)
             links.completeRequest(
                 entry.caller, remoteError.map { .failure(.refused($0)) } ?? .success(envelope.frame), from: self)
@@ -48,7 +48,7 @@ extension Connection {
         }
     }
 
-    func failRequests(_ end: LinkEnd) {
+    func failPendingRequests(reason end: LinkEnd) {
         deadlineTimer?.timer.cancel()
         deadlineTimer = nil
         waiting = []
@@ -75,7 +75,7 @@ extension Connection {
     private func expireRequests() {
         deadlineTimer = nil
         let now = links.scheduler.now
-        for entry in requests.expire(at: now) {
+        for entry in requests.takeExpiredRequests(at: now) {
             if let sentAt = entry.sentAt { silence.recordTimeout(sentAt: sentAt) }
             links.completeRequest(entry.caller, .failure(.timedOut(sent: entry.sentAt != nil)), from: self)
         }
@@ -95,7 +95,9 @@ extension Connection {
     ///
     /// - Parameter sequence: The value of `inboundRequests.lastSequence` when the request arrived.
     func sendResponse(_ frame: Frame, number: UInt32, sequence: UInt64) {
-        guard isOpen, inboundRequests.remove(number, sequence: sequence, at: links.scheduler.now) else { return }
+        guard isOpen, inboundRequests.removeRequest(number: number, sequence: sequence, at: links.scheduler.now) else {
+            return
+        }
         var frame = frame
         if frame.body.count > Envelope.maxBodyBytes {
             let reason =

@@ -96,7 +96,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     func didConnect() {
         guard state == .connecting else { return }
         startHandshake()
-        if case .dialled(let expected) = role { sendHello(links.hello(expecting: expected)) }
+        if case .dialled(let expected) = role { sendHello(links.makeHello(expecting: expected)) }
     }
 
     private func startHandshake() {
@@ -151,7 +151,8 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     /// Checks the peer's hello again after this node has learned its cluster ID, because the link may lead to another
     /// cluster.
     func revalidatePeer() {
-        guard isOpen, let peer, case .failure(let rejection) = links.hello(expecting: peer.node).negotiate(with: peer)
+        guard isOpen, let peer,
+            case .failure(let rejection) = links.makeHello(expecting: peer.node).negotiate(with: peer)
         else {
             return
         }
@@ -164,7 +165,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         timer?.cancel()
         timer = nil
         countIncompleteFrameBytes()
-        failRequests(end)
+        failPendingRequests(reason: end)
         owner?.connectionEnded(self, end)
         owner = nil
     }
@@ -202,7 +203,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         var budget = Self.framesPerTurn
         setFrameLimit()
         do throws(Violation) {
-            while state != .ended, let envelope = try parser.next() {
+            while state != .ended, let envelope = try parser.nextFrame() {
                 try dispatchFrame(envelope)
                 links.deliveries.run()
                 budget -= 1
@@ -226,7 +227,9 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         case (.open, _, .goodbye): close(.goodbye)
         case (.open, .dialled, .response): handleResponse(envelope)
         case (.open, .accepted, .request):
-            guard inboundRequests.add(envelope.number, at: links.scheduler.now) else { throw .tooManyRequests }
+            guard inboundRequests.tryAddRequest(number: envelope.number, at: links.scheduler.now) else {
+                throw .tooManyRequests
+            }
             owner?.handleFrame(envelope, on: self)
         case (.open, .accepted, .message): owner?.handleFrame(envelope, on: self)
         default: throw .unexpected(envelope.kind)
@@ -243,10 +246,10 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         peer = theirs
         let mine: Hello
         switch role {
-        case .dialled(let expected): mine = links.hello(expecting: expected)
+        case .dialled(let expected): mine = links.makeHello(expecting: expected)
         case .accepted:
             guard links.hasCapacity(for: theirs.node.name) else { return close(.overCapacity) }
-            mine = links.hello(expecting: theirs.node)
+            mine = links.makeHello(expecting: theirs.node)
             sendHello(mine)
         }
         switch mine.negotiate(with: theirs) {
@@ -258,7 +261,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
             timer = nil
             setFrameLimit()
             owner?.connectionOpened(self, version: version)
-            sendWaiting()
+            sendFramesQueuedBeforeOpen()
         }
     }
 

@@ -77,7 +77,7 @@ struct FrameParser {
     }
 
     /// Returns the next complete frame, or nil if more bytes are needed. After an error, the stream is unusable.
-    mutating func next() throws(Violation) -> Envelope? {
+    mutating func nextFrame() throws(Violation) -> Envelope? {
         guard bufferedBytes >= Envelope.lengthBytes else { return nil }
         let length = integer(at: start)
         guard length >= Envelope.headerBytes, length <= limit else { throw .frameLength(length) }

@@ -12,13 +12,13 @@ struct InboundRequests {
     private(set) var lastSequence: UInt64 = 0
 
     /// Records a request. Returns false if its number is in use, or if too many requests are pending.
-    mutating func add(_ number: UInt32, at now: Instant) -> Bool {
+    mutating func tryAddRequest(number: UInt32, at now: Instant) -> Bool {
         lastSequence += 1
         return pending.value(of: number, at: now) == nil && pending.set(number, to: lastSequence, at: now)
     }
 
     /// Removes a request. Returns false if the request has expired or already has a response.
-    mutating func remove(_ number: UInt32, sequence: UInt64, at now: Instant) -> Bool {
+    mutating func removeRequest(number: UInt32, sequence: UInt64, at now: Instant) -> Bool {
         guard pending.value(of: number, at: now) == sequence else { return false }
         pending.remove(number)
         return true

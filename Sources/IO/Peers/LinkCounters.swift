@@ -13,13 +13,13 @@ public struct LinkCounters: Hashable, Sendable {
     /// Responses that arrived after their request's deadline.
     public internal(set) var lateResponses = 0
 
-    mutating func count(_ end: LinkEnd, established: Bool) {
+    mutating func recordLinkEnd(_ end: LinkEnd, wasEstablished: Bool) {
         switch end {
         case .refused: rejected += 1
         case .violation: violations += 1
         case .noHello: withoutHello += 1
         case .overCapacity: overCapacity += 1
-        case .lost where !established: withoutHello += 1
+        case .lost where !wasEstablished: withoutHello += 1
         case .closed, .goodbye, .lost, .silent, .connectionRefused, .unreachable: break
         }
     }

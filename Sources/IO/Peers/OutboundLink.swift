@@ -101,7 +101,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
             self.openedAt = nil
             links.deliveries.enqueue { [peer] in $0?.linkDown(peer.id, end) }
         }
-        evaluateLinkEnd(end, wasOpen: wasOpen, now: now)
+        detectDialFailureOrPeerExit(end, wasOpen: wasOpen, now: now)
         // Never redial synchronously, because the old connection is still shutting down.
         let timer = links.scheduler.schedule(after: redial.nextDelay()) { [self] in
             guard case .waiting = state else { return }
@@ -110,18 +110,18 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         state = .waiting(end, timer)
     }
 
-    private func evaluateLinkEnd(_ end: LinkEnd, wasOpen: Bool, now: Instant) {
+    private func detectDialFailureOrPeerExit(_ end: LinkEnd, wasOpen: Bool, now: Instant) {
         if wasOpen {
             exitProofDeadline = end == .lost ? now + links.tuning.exitProofWindow : nil
             return
         }
         if end != reportedFailure {
             reportedFailure = end
-            links.deliveries.enqueue { [peer] in $0?.peerEvent(.dialFailed(peer, end)) }
+            links.deliveries.enqueue { [peer] in $0?.handlePeerEvent(.dialFailed(peer, end)) }
         }
         if end == .connectionRefused, let limit = exitProofDeadline {
             exitProofDeadline = nil
-            if now <= limit { links.deliveries.enqueue { [peer] in $0?.processGone(peer.id) } }
+            if now <= limit { links.deliveries.enqueue { [peer] in $0?.peerProcessExited(peer.id) } }
         }
     }
 }

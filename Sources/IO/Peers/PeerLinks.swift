@@ -71,7 +71,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         random = SeededGenerator(seed: settings.seed)
     }
 
-    func hello(expecting peer: NodeID?) -> Hello {
+    func makeHello(expecting peer: NodeID?) -> Hello {
         var hello = identity
         hello.expected = peer
         return hello
@@ -91,7 +91,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         do throws(SystemError) {
             let listener = try network.listen(
                 at: address, onAccept: { [weak self] in self?.accept($0, from: $1) },
-                onFailure: { [weak self] error in self?.deliveries.enqueue { $0?.peerEvent(.acceptFailed("\(error)")) }
+                onFailure: { [weak self] error in
+                    self?.deliveries.enqueue { $0?.handlePeerEvent(.acceptFailed("\(error)")) }
                 })
             self.listener = listener
             deliveries.delegate = delegate
@@ -183,7 +184,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
             return fail(desiredPeers.contains { $0.id == peer } ? .unreachable(.closed) : .unknownPeer)
         }
         guard link.queuedBytes + frame.queuedBytes <= tuning.queueBytes else { return fail(.overloaded) }
-        link.request(frame, deadline: deadline(limit), completion)
+        link.request(frame, deadline: deadline(after: limit), completion)
     }
 
     public func request(
@@ -197,7 +198,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         temporaryCount += 1
         let connection = makeConnection(.dialled(expecting: nil), owner: self)
         otherConnections[connection.number] = connection
-        connection.request(frame, deadline: deadline(limit), .address(completion))
+        connection.request(frame, deadline: deadline(after: limit), .address(completion))
         connection.dial(address, on: network)
     }
 
@@ -211,7 +212,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     public func queuedBytes(to peer: NodeID) -> Int { outbound[peer]?.queuedBytes ?? 0 }
 
-    private func deadline(_ limit: Duration) -> Instant {
+    private func deadline(after limit: Duration) -> Instant {
         scheduler.now + min(max(limit, .zero), Limits.requestTimeout)
     }
 
@@ -227,7 +228,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     /// Closes up to `count` matching connections with a goodbye, so that no peer mistakes it for a crash. Outbound
     /// links are redialed.
-    public func close(atMost count: Int = .max, where isUnwanted: (any ByteStream) -> Bool) {
+    public func closeConnections(atMost count: Int = .max, where isUnwanted: (any ByteStream) -> Bool) {
         let all = outbound.values.compactMap(\.connection) + otherConnections.values
         let unwanted = all.filter { !$0.isEnded && $0.stream.map(isUnwanted) == true }
         for connection in unwanted.sorted(by: { $0.number < $1.number }).prefix(count) { connection.close(.closed) }
@@ -298,7 +299,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     func connectionOpened(_ connection: Connection, version: UInt16) {
         guard case .accepted = connection.role, let peer = connection.peer else { return }
         linkCounters.accepted += 1
-        deliveries.enqueue { $0?.peerEvent(.accepted(peer.node)) }
+        deliveries.enqueue { $0?.handlePeerEvent(.accepted(peer.node)) }
     }
 
     func handleFrame(_ envelope: Envelope, on connection: Connection) {
@@ -319,12 +320,12 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         }
         acceptedCount -= 1
         if connection.isEstablished, let peer = connection.peer {
-            deliveries.enqueue { $0?.peerEvent(.acceptedEnded(peer.node, end)) }
+            deliveries.enqueue { $0?.handlePeerEvent(.acceptedEnded(peer.node, end)) }
         } else {
             let remote = connection.remote?.description ?? "unknown"
-            deliveries.enqueue { $0?.peerEvent(.rejected(from: remote, end)) }
+            deliveries.enqueue { $0?.handlePeerEvent(.rejected(from: remote, end)) }
         }
-        linkCounters.count(end, established: connection.isEstablished)
+        linkCounters.recordLinkEnd(end, wasEstablished: connection.isEstablished)
     }
 
     // MARK: Flushing and delivery

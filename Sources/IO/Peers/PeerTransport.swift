@@ -95,8 +95,8 @@ public protocol PeerDelegate: AnyObject, Sendable {
     /// Called when the peer's process has exited: it closed an established link without a goodbye, and its port was
     /// closed right afterward. Follows `linkDown`, within milliseconds of a `kill -9`. A middlebox can fake both signs
     /// for one observer, so a second member must confirm the exit if there is one (rule R3).
-    func processGone(_ peer: NodeID)
+    func peerProcessExited(_ peer: NodeID)
 
     /// Called with events to log. Unknown nodes can trigger some events on every connection, so rate-limit the log.
-    func peerEvent(_ event: PeerEvent)
+    func handlePeerEvent(_ event: PeerEvent)
 }

@@ -8,7 +8,7 @@ enum RequestCaller {
 
 /// The outbound requests of one connection that have no response yet.
 ///
-/// A request leaves the table exactly once: when its response arrives (`take`), at its deadline (`expire`), or when the
+/// A request leaves the table exactly once: when its response arrives (`takeRequest`), at its deadline (`takeExpiredRequests`), or when the
 /// connection ends (`removeAll`). The code that removes a request must call its completion handler.
 struct RequestTable {
     struct Entry {
@@ -42,10 +42,10 @@ struct RequestTable {
         return true
     }
 
-    mutating func take(_ number: UInt32) -> Entry? { entries.removeValue(forKey: number) }
+    mutating func takeRequest(number: UInt32) -> Entry? { entries.removeValue(forKey: number) }
 
     /// Removes and returns the expired requests in deadline order, and recomputes `earliestDeadline`.
-    mutating func expire(at now: Instant) -> [Entry] {
+    mutating func takeExpiredRequests(at now: Instant) -> [Entry] {
         var due: [Entry] = []
         var earliest: Instant?
         for entry in entries.values {

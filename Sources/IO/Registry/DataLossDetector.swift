@@ -9,14 +9,14 @@ struct DataLossDetector {
     /// Records the run ID from a handshake, and returns whether the server may have restarted since the previous one.
     ///
     /// An ACL may deny INFO, and compatible servers may omit the run ID. Every reconnection then counts as a restart.
-    mutating func recordRunID(_ current: [UInt8]?) -> Bool {
+    mutating func detectRestart(runID current: [UInt8]?) -> Bool {
         defer { (hasConnectedBefore, runID) = (true, current) }
         return hasConnectedBefore && (current == nil || current != runID)
     }
 
     /// Records the value of the sentinel key, and returns whether it differs from a previously recorded value.
     @discardableResult
-    mutating func recordSentinel(_ current: [UInt8]) -> Bool {
+    mutating func detectSentinelChange(_ current: [UInt8]) -> Bool {
         defer { sentinel = current }
         return sentinel != nil && sentinel != current
     }

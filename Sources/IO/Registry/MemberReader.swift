@@ -65,7 +65,7 @@ final class MemberReader: @unchecked Sendable {
 
     /// Removes the expired names from the index, and completes the listing. Removing a live member's name is harmless,
     /// because it soon registers again.
-    private func pruneAndFinish() {
+    private func pruneExpiredNamesAndFinish() {
         guard !expiredNames.isEmpty else { return completion(.success(listing)) }
         client.send(["SREM", .text(index)] + expiredNames.map { .text($0.rawValue) }) { [self] result in
             switch result {
@@ -78,7 +78,7 @@ final class MemberReader: @unchecked Sendable {
     }
 
     private func readPage(at start: Int) {
-        guard start < names.count else { return pruneAndFinish() }
+        guard start < names.count else { return pruneExpiredNamesAndFinish() }
         let page = names[start..<min(start + Self.pageSize, names.count)]
         client.send(["MGET"] + page.map { .text(prefix + $0.rawValue) }) { [self] result in
             switch result {

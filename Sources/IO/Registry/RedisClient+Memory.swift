@@ -5,17 +5,20 @@ extension RedisClient {
     ///
     /// - Parameter memory: The reply to `INFO memory`. Some hosting providers deny this command.
     static func memoryWarning(about memory: RedisValue?, at address: Address) -> String? {
-        func number(_ name: String) -> UInt64? {
-            field(name, of: memory).flatMap { UInt64(String(decoding: $0, as: UTF8.self)) }
+        func numericField(named name: String) -> UInt64? {
+            infoField(named: name, in: memory).flatMap { UInt64(String(decoding: $0, as: UTF8.self)) }
         }
-        let maxMemory = number("maxmemory") ?? 0
+        let maxMemory = numericField(named: "maxmemory") ?? 0
         // Eviction can drop results and the tiebreaker keys of a two-voter cluster.
-        if maxMemory > 0, let policy = field("maxmemory_policy", of: memory), policy != Array("noeviction".utf8) {
+        if maxMemory > 0, let policy = infoField(named: "maxmemory_policy", in: memory),
+            policy != Array("noeviction".utf8)
+        {
             return "Redis at \(address) evicts keys when its memory is full (maxmemory-policy "
                 + "\(String(decoding: policy, as: UTF8.self))), so results may be lost before their result_ttl "
                 + "expires; set maxmemory-policy to noeviction"
         }
-        guard let limit = maxMemory > 0 ? maxMemory : number("total_system_memory"), let used = number("used_memory"),
+        guard let limit = maxMemory > 0 ? maxMemory : numericField(named: "total_system_memory"),
+            let used = numericField(named: "used_memory"),
             limit > 0, used / max(limit / 100, 1) >= Limits.redisMemoryWarningPercent
         else { return nil }
         return

@@ -83,7 +83,7 @@ final class RedisClient: @unchecked Sendable {
     private var plainPrefix: String { "apus:\(cluster):" }
     private var taggedPrefix: String { "apus:{\(cluster)}:" }
 
-    private var candidate: Address { topology.server(afterFailures: failures) }
+    private var candidate: Address { topology.serverToTry(afterFailures: failures) }
 
     func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) {
         guard case .idle = state else { preconditionFailure("The Redis client was already started.") }
@@ -91,7 +91,7 @@ final class RedisClient: @unchecked Sendable {
         guard !loop.isShuttingDown else { return state = .stopped }
         shutdownHook = loop.addShutdownHook { [self] in stop() }
         scheduleHealthCheck()
-        resolve()
+        beginConnectionAttempt()
     }
 
     func stop() {
@@ -108,7 +108,7 @@ final class RedisClient: @unchecked Sendable {
 
     /// Sends a command. Fails without sending if the client is disconnected or overloaded.
     func send(_ command: [RedisPart], _ completion: @escaping RegistryCompletion<RedisValue>) {
-        switch admit([command]) {
+        switch linkWithCapacity(for: [command]) {
         case .success(let link): link.send(command, completion)
         case .failure(let error): loop.execute { completion(.failure(error)) }
         }
@@ -117,8 +117,8 @@ final class RedisClient: @unchecked Sendable {
     /// Sends all of the commands as a pipeline, or none of them. `completion` receives all replies together, or the
     /// first connection error.
     func send(_ commands: [[RedisPart]], _ completion: @escaping RegistryCompletion<[RedisValue]>) {
-        switch admit(commands) {
-        case .success(let link): pipeline(commands, on: link, completion)
+        switch linkWithCapacity(for: commands) {
+        case .success(let link): sendPipeline(commands, on: link, completion)
         case .failure(let error): loop.execute { completion(.failure(error)) }
         }
     }
@@ -140,7 +140,7 @@ final class RedisClient: @unchecked Sendable {
     }
 
     /// Returns the link if it is open and has capacity for the commands, or else the error.
-    private func admit(_ commands: [[RedisPart]]) -> Result<RedisLink, RegistryError> {
+    private func linkWithCapacity(for commands: [[RedisPart]]) -> Result<RedisLink, RegistryError> {
         switch state {
         case .open(let link):
             let bytes = commands.reduce(0) { sum, parts in parts.reduce(sum) { $0 + $1.count } }
@@ -168,7 +168,7 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    private func pipeline(
+    private func sendPipeline(
         _ commands: [[RedisPart]], on link: RedisLink, _ completion: @escaping RegistryCompletion<[RedisValue]>
     ) {
         let replies = PipelineReplies(count: commands.count, completion)
@@ -177,13 +177,13 @@ final class RedisClient: @unchecked Sendable {
 
     // MARK: - Connecting
 
-    private func resolve() {
+    private func beginConnectionAttempt() {
         state = .resolving
         attempt += 1
         hasFollowedRedirect = false
         guard let tls = url.tls, trust == nil || !tls.files.isEmpty else { return connect(to: candidate) }
         loop.offload {
-            Result { () throws(SystemError) in try tls.loadTrust() }
+            Result { () throws(SystemError) in try tls.loadTrustConfiguration() }
         } completion: { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             switch result {
@@ -197,8 +197,8 @@ final class RedisClient: @unchecked Sendable {
 
     private func connect(to server: Address) {
         // A shard that is addressed by IP usually presents the certificate of the whole cluster.
-        let name = Self.isNumeric(server.host) && !Self.isNumeric(url.host) ? url.host : server.host
-        loop.resolve(server.host) { [weak self, attempt] result in
+        let name = Self.isIPAddress(server.host) && !Self.isIPAddress(url.host) ? url.host : server.host
+        loop.resolveHost(server.host) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             switch result {
             // If a host has several addresses, each cycle tries the next one.
@@ -240,7 +240,7 @@ final class RedisClient: @unchecked Sendable {
     private func scheduleReconnect(after remaining: Duration) {
         _ = loop.schedule(after: remaining) { [weak self, attempt] in
             guard let self, attempt == self.attempt else { return }
-            resolve()
+            beginConnectionAttempt()
         }
     }
 
@@ -256,9 +256,9 @@ final class RedisClient: @unchecked Sendable {
         if url.database != 0 { commands.append(["SELECT", .text(String(url.database))]) }
         commands.append(["INFO", "server"])
         commands.append(["INFO", "memory"])
-        commands.append(RedisSharding.probe(prefix: plainPrefix))
+        commands.append(RedisSharding.crossSlotProbeCommand(prefix: plainPrefix))
         for script in RedisScript.allCases { commands.append(["SCRIPT", "LOAD", .text(script.source)]) }
-        pipeline(commands, on: link) { [weak self, attempt] result in
+        sendPipeline(commands, on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             handleHandshakeReplies(result, on: link)
         }
@@ -277,7 +277,7 @@ final class RedisClient: @unchecked Sendable {
                 ))
         }
         let serverInfo = remaining.popFirst()
-        let runID = Self.field("run_id", of: serverInfo)
+        let runID = Self.infoField(named: "run_id", in: serverInfo)
         // An error reply is acceptable, because an ACL may deny INFO.
         switch serverInfo {
         case .error?: break
@@ -287,7 +287,8 @@ final class RedisClient: @unchecked Sendable {
             return link.close(
                 .refused("Redis at \(link.address) sent an unexpected reply to INFO: \(reply)"))
         }
-        let mode = Self.field("redis_mode", of: serverInfo) ?? Self.field("server_mode", of: serverInfo)
+        let mode =
+            Self.infoField(named: "redis_mode", in: serverInfo) ?? Self.infoField(named: "server_mode", in: serverInfo)
         guard mode != Array("sentinel".utf8) else {
             return link.close(
                 .refused(
@@ -306,8 +307,8 @@ final class RedisClient: @unchecked Sendable {
             // Without a digest, the script's source is sent each time, and any error surfaces then.
             if case .bytes(let digest) = reply, digest.count == 40 { digests[script] = digest }
         }
-        let isOtherRun = dataLoss.recordRunID(runID)
-        checkSentinel(on: link) { [weak self, attempt] isFresh in
+        let isOtherRun = dataLoss.detectRestart(runID: runID)
+        ensureSentinelKey(on: link) { [weak self, attempt] isFresh in
             guard let self, attempt == self.attempt else { return }
             state = .open(link)
             failures = 0
@@ -320,14 +321,14 @@ final class RedisClient: @unchecked Sendable {
     /// Refreshes the list of Redis Cluster servers. Keeps the previous list if the ACL denies the command.
     private func refreshKnownServers(on link: RedisLink) {
         guard topology.isSharded else { return }
-        pipeline([["CLUSTER", "SLOTS"]], on: link) { [weak self, attempt] result in
+        sendPipeline([["CLUSTER", "SLOTS"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
             topology.recordServers(RedisSharding.servers(in: values.first, from: link.address))
         }
     }
 
     /// Returns the value of a field in an INFO reply, or nil if it is missing or invalid.
-    static func field(_ name: String, of reply: RedisValue?) -> [UInt8]? {
+    static func infoField(named name: String, in reply: RedisValue?) -> [UInt8]? {
         guard case .bytes(let info)? = reply else { return nil }
         let start = Array((name + ":").utf8)
         for line in info.split(whereSeparator: { $0 == 0x0D || $0 == 0x0A }) where line.starts(with: start) {
@@ -339,17 +340,17 @@ final class RedisClient: @unchecked Sendable {
 
     /// Ensures that the sentinel key exists, and calls `completion` with whether Redis had lost it. `completion` is not
     /// called if the link breaks.
-    private func checkSentinel(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
+    private func ensureSentinelKey(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
         let value = String(random.next() | 1 << 63, radix: 16)
         let key = RedisPart.text(prefix + "sentinel")
-        pipeline([["SET", key, .text(value), "NX"], ["GET", key]], on: link) { [weak self] result in
+        sendPipeline([["SET", key, .text(value), "NX"], ["GET", key]], on: link) { [weak self] result in
             guard let self, case .success(let values) = result else { return }
             if case .bytes(let present) = values[1], present.count == value.utf8.count {
-                let hasChanged = dataLoss.recordSentinel(present)
+                let hasChanged = dataLoss.detectSentinelChange(present)
                 completion(values[0].isOK || hasChanged)
             } else if case .error(let text) = values[1], !text.hasPrefix("WRONGTYPE") {
                 if case .handshaking = state, !hasFollowedRedirect,
-                    let shard = RedisSharding.redirect(in: text, from: link.address)
+                    let shard = RedisSharding.redirectAddress(inError: text, from: link.address)
                 {
                     hasFollowedRedirect = true
                     // Ignore any further callbacks from the link to the first shard.
@@ -361,20 +362,20 @@ final class RedisClient: @unchecked Sendable {
                 link.close(.refused("Redis at \(link.address) is rejecting commands: \(text)"))
             } else {
                 // The key holds foreign data, so other keys may have been lost as well.
-                pipeline([["SET", key, .text(value)]], on: link) { [weak self] result in
+                sendPipeline([["SET", key, .text(value)]], on: link) { [weak self] result in
                     guard let self, case .success(let values) = result else { return }
                     guard values[0].isOK else {
                         return link.close(
                             .refused("Redis at \(link.address) rejected a test write with \(values[0].kind)"))
                     }
-                    dataLoss.recordSentinel(Array(value.utf8))
+                    dataLoss.detectSentinelChange(Array(value.utf8))
                     completion(true)
                 }
             }
         }
     }
 
-    private static func isNumeric(_ host: String) -> Bool {
+    private static func isIPAddress(_ host: String) -> Bool {
         host.contains(":") || host.allSatisfy { $0.isNumber || $0 == "." }
     }
 
@@ -393,14 +394,14 @@ final class RedisClient: @unchecked Sendable {
         link?.checkTimeout()
         guard case .open(let link) = state, loop.now >= probeDue else { return }
         probeDue = loop.now + settings.probeInterval
-        checkSentinel(on: link) { [weak self, attempt] isFresh in
+        ensureSentinelKey(on: link) { [weak self, attempt] isFresh in
             guard let self, attempt == self.attempt, isFresh else { return }
             observer(.emptied)
         }
         guard loop.now >= memoryDue else { return }
         memoryDue = loop.now + Limits.redisMemoryCheckInterval
         refreshKnownServers(on: link)
-        pipeline([["INFO", "memory"]], on: link) { [weak self, attempt] result in
+        sendPipeline([["INFO", "memory"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
             warning = Self.memoryWarning(about: values.first, at: link.address)
         }

@@ -83,7 +83,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         let key = RedisPart.text(prefix + "member:\(member.name)")
         client.send(
             [
-                ["SET", key, .bytes(entry), "PX", Self.milliseconds(ttl)],
+                ["SET", key, .bytes(entry), "PX", Self.clampedMillisecondsArgument(ttl)],
                 ["SADD", .text(prefix + "members"), .text(member.name.rawValue)],
             ]
         ) { result in
@@ -103,7 +103,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    public func members(_ completion: @escaping RegistryCompletion<MemberListing>) {
+    public func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>) {
         MemberReader(client, prefix: prefix + "member:", index: prefix + "members", cluster: cluster, completion)
             .start()
     }
@@ -114,7 +114,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
     ) {
         let founder = RedisPart.text(prefix + "founder")
-        let claim: [RedisPart] = ["SET", founder, .text(candidate.description), "NX", "PX", Self.milliseconds(ttl)]
+        let claim: [RedisPart] = [
+            "SET", founder, .text(candidate.description), "NX", "PX", Self.clampedMillisecondsArgument(ttl),
+        ]
         // Read the permanent ID last. If this claim succeeded because the previous founder's claim expired, that
         // founder's ID is visible by now.
         client.send([claim, ["GET", founder], ["GET", .text(prefix + "uuid")]]) { result in
@@ -141,7 +143,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    public func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) {
+    public func fetchClusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) {
         client.send(["GET", .text(prefix + "uuid")]) { result in
             completion(
                 result.flatMap { reply in
@@ -154,7 +156,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>
     ) {
         let key = RedisPart.text(prefix + "view:\(number)")
-        let claim: [RedisPart] = ["SET", key, .text(node.rawValue), "NX", "PX", Self.milliseconds(ttl)]
+        let claim: [RedisPart] = ["SET", key, .text(node.rawValue), "NX", "PX", Self.clampedMillisecondsArgument(ttl)]
         client.send([claim, ["GET", key]]) { result in
             completion(
                 result.flatMap { replies in
@@ -184,7 +186,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         let id = result.id.description
         let keys = [prefix + "result:" + id, prefix + "token:" + id]
         let arguments = [
-            .text(Self.sortableString(result.token)), .bytes(result.document), Self.milliseconds(result.ttl),
+            .text(Self.sortableString(result.token)), .bytes(result.document),
+            Self.clampedMillisecondsArgument(result.ttl),
         ]
         client.run(.writeResult, keys: keys, arguments: arguments) { reply in
             completion(
@@ -220,7 +223,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     }
 
     /// Returns the TTL in milliseconds, clamped because Redis rejects 0 and values that overflow its clock.
-    private static func milliseconds(_ ttl: Duration) -> RedisPart {
+    private static func clampedMillisecondsArgument(_ ttl: Duration) -> RedisPart {
         .text(String(min(max(1, ttl.milliseconds), Int64(Limits.horizonSeconds) * 1000)))
     }
 

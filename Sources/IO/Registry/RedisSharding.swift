@@ -6,7 +6,7 @@ enum RedisSharding {
     ///
     /// The reply shows whether hash tags are needed. `INFO` is not reliable for this: its fields differ between
     /// vendors, an ACL may deny it, and a sharding proxy may report a standalone server.
-    static func probe(prefix: String) -> [RedisPart] {
+    static func crossSlotProbeCommand(prefix: String) -> [RedisPart] {
         ["EVAL", "return 0", "3"] + ["sentinel", "uuid", "members"].map { RedisPart.text(prefix + $0) }
     }
 
@@ -25,7 +25,7 @@ enum RedisSharding {
     /// Returns the address in an error such as `MOVED 3999 10.0.0.7:6381`, where an IPv6 host has no brackets.
     ///
     /// - Parameter sender: The server that sent the error.
-    static func redirect(in error: String, from sender: Address) -> Address? {
+    static func redirectAddress(inError error: String, from sender: Address) -> Address? {
         let words = error.split(separator: " ")
         guard words.count == 3, words[0] == "MOVED", let colon = words[2].lastIndex(of: ":") else { return nil }
         return address(host: words[2][..<colon], port: Int64(words[2][colon...].dropFirst()), from: sender)

@@ -20,7 +20,7 @@ public struct RedisTLS: Hashable, Sendable {
     }
 
     /// Reads the files and builds the TLS configuration. Blocks, so it must not run on an event loop.
-    func loadTrust() throws(SystemError) -> ClientTrust {
+    func loadTrustConfiguration() throws(SystemError) -> ClientTrust {
         let trusted = try authorities.map(Self.read)
         var own: (chain: [UInt8], key: [UInt8])?
         if let certificate { own = (try Self.read(certificate), try Self.read(key ?? certificate)) }

@@ -14,7 +14,7 @@ struct RedisTopology {
     private var candidates: [Address] { [configuredServer] + knownServers.filter { $0 != configuredServer } }
 
     /// Returns the server to try after a number of consecutive failures.
-    func server(afterFailures failures: Int) -> Address { candidates[failures % candidates.count] }
+    func serverToTry(afterFailures failures: Int) -> Address { candidates[failures % candidates.count] }
 
     /// Returns how often all servers have been tried in a number of consecutive failures.
     func completedCycles(afterFailures failures: Int) -> Int { failures / candidates.count }
@@ -24,7 +24,7 @@ struct RedisTopology {
     mutating func recordHandshake(isSharded: Bool, afterFailures failures: Int) -> Bool {
         self.isSharded = isSharded
         guard !isSharded else { return true }
-        guard server(afterFailures: failures) == configuredServer else { return false }
+        guard serverToTry(afterFailures: failures) == configuredServer else { return false }
         knownServers = []
         return true
     }

@@ -25,7 +25,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     }
 
     public init(_ text: String) throws(Invalid) {
-        guard let separator = Self.position(of: "://", in: text) else {
+        guard let separator = Self.rangeAtFirstColon(of: "://", in: text) else {
             throw Invalid(reason: "the Redis URL has no scheme")
         }
         let scheme = text[..<separator.lowerBound]
@@ -135,7 +135,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         return Int(text)
     }
 
-    private static func position(of part: String, in text: String) -> Range<String.Index>? {
+    private static func rangeAtFirstColon(of part: String, in text: String) -> Range<String.Index>? {
         guard let colon = text.firstIndex(of: ":"), text[colon...].hasPrefix(part) else { return nil }
         return colon..<text.index(colon, offsetBy: part.count)
     }

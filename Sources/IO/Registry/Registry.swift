@@ -33,7 +33,7 @@ public protocol Registry: AnyObject, Sendable {
     func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>)
 
     /// Lists the registered members. Entries of clusters other than the confirmed one are omitted and counted.
-    func members(_ completion: @escaping RegistryCompletion<MemberListing>)
+    func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>)
 
     /// Proposes an ID for a new cluster, and returns the winning ID, which may be another node's. Of all nodes that
     /// call this within `ttl`, exactly one wins. An ID that is already confirmed always wins.
@@ -45,7 +45,7 @@ public protocol Registry: AnyObject, Sendable {
     func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>)
 
     /// Returns the permanent cluster ID, or nil if there is none.
-    func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>)
+    func fetchClusterID(_ completion: @escaping RegistryCompletion<ClusterID?>)
 
     /// Breaks a tie between two voters, and returns the winner: the first node to claim the view number.
     func claimView(

@@ -25,7 +25,7 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
         failUnsupported(completion)
     }
 
-    public func members(_ completion: @escaping RegistryCompletion<MemberListing>) { failUnsupported(completion) }
+    public func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>) { failUnsupported(completion) }
 
     public func claimFounder(
         _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
@@ -37,7 +37,7 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
         failUnsupported(completion)
     }
 
-    public func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) { failUnsupported(completion) }
+    public func fetchClusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) { failUnsupported(completion) }
 
     public func claimView(
         _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>

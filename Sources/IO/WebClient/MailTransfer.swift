@@ -92,7 +92,8 @@ final class MailTransfer: @unchecked Sendable {
             easy, { transfer, _, _, _, _ in MailTransfer.fromPointer(transfer).shouldContinue() ? 0 : 1 },
             { _, kind, bytes, count, transfer in
                 if kind == CURLINFO_HEADER_OUT {
-                    MailTransfer.fromPointer(transfer).recordCommand(UnsafeRawBufferPointer(start: bytes, count: count))
+                    MailTransfer.fromPointer(transfer).recordSentCommand(
+                        UnsafeRawBufferPointer(start: bytes, count: count))
                 }
                 return 0
             }, context)
@@ -131,7 +132,7 @@ final class MailTransfer: @unchecked Sendable {
     private static let quitCommand = "QUIT"
     private static let quitTimeout = Duration.seconds(5)
 
-    private func recordCommand(_ bytes: UnsafeRawBufferPointer) {
+    private func recordSentCommand(_ bytes: UnsafeRawBufferPointer) {
         command = String(decoding: bytes.prefix { $0 != 0x0D && $0 != 0x0A }, as: UTF8.self)
         if command.hasPrefix("MAIL FROM:") { hasStartedTransaction = true }
     }

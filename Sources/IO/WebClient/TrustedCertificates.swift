@@ -3,7 +3,7 @@ import ApusEventLoop
 
 /// The system's CA bundle, if it is not where libcurl expects it.
 private let relocatedBundle: String? = curl_version_info(CURLVERSION_SEVENTH).pointee.cainfo.flatMap {
-    SystemCertificates.bundle(replacing: String(cString: $0))
+    SystemCertificates.fallbackBundlePath(replacing: String(cString: $0))
 }
 
 /// Sets the CA certificates of a transfer: those in `file`, or those of the system if it is nil.

@@ -73,9 +73,9 @@ public final class ClientPresence: Sendable {
     var earlyResponse: EarlyResponse? { state.withLock { $0.earlyResponse } }
 
     /// Ends a long poll as if the client had disconnected. The client still gets its response.
-    public func stopWaiting() { markLeft() }
+    public func endLongPoll() { markDisconnected() }
 
-    func markLeft() {
+    func markDisconnected() {
         let action = state.withLock { state in
             state.hasLeft = true
             defer { state.action = nil }

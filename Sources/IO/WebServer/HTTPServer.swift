@@ -101,14 +101,14 @@ public final class HTTPServer: @unchecked Sendable {
     }
 
     /// Returns whether another connection may linger to drain its request body. If so, the connection must call
-    /// `endBodyLinger` later.
-    func beginBodyLinger() -> Bool {
+    /// `releaseBodyDrainSlot` later.
+    func tryAcquireBodyDrainSlot() -> Bool {
         guard bodyLingerCount < settings.maxBodyLingerConnections else { return false }
         bodyLingerCount += 1
         return true
     }
 
-    func endBodyLinger() { bodyLingerCount -= 1 }
+    func releaseBodyDrainSlot() { bodyLingerCount -= 1 }
 
     func handleConnectionClosed(_ connection: ServerConnection) {
         connections[ObjectIdentifier(connection)] = nil

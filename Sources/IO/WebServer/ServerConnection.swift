@@ -95,9 +95,9 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     func evict() {
         isEvicted = true
         switch state {
-        case .head where isIdle: beginLingering()
+        case .head where isIdle: beginLingeringClose()
         case .head, .body: respondAndClose(with: server.faultResponse(.tooManyConnections))
-        case .handling(_, let client): client.markLeft()
+        case .handling(_, let client): client.markDisconnected()
         case .writing, .streaming: close()
         case .lingering, .closed: break
         }
@@ -137,7 +137,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         switch state {
         // An incomplete request is discarded.
         case .head, .body, .streaming, .lingering: close()
-        case .handling(_, let client): client.markLeft()
+        case .handling(_, let client): client.markDisconnected()
         case .writing, .closed: break
         }
     }
@@ -375,7 +375,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     private func handleResponseSent(isLast: Bool, hasUnreadRequest: Bool = false) {
         setReservedResponseBytes(0)
-        guard !isLast else { return beginLingering(hasUnreadRequest: hasUnreadRequest) }
+        guard !isLast else { return beginLingeringClose(hasUnreadRequest: hasUnreadRequest) }
         state = .head
         clock.enter(input.isEmpty ? .idle : .head, at: now)
         stream.setReading(true)
@@ -390,13 +390,14 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     // MARK: Closing
 
-    private func beginLingering(hasUnreadRequest: Bool = false) {
+    private func beginLingeringClose(hasUnreadRequest: Bool = false) {
         guard !hasClientFinished else {
             stream.finishWriting()
             return close()
         }
         state = .lingering(
-            LingerState(since: now, lastReceivedAt: now, isDrainingBody: hasUnreadRequest && server.beginBodyLinger()))
+            LingerState(
+                since: now, lastReceivedAt: now, isDrainingBody: hasUnreadRequest && server.tryAcquireBodyDrainSlot()))
         input = []
         server.admission.remove(self)
         stream.finishWriting()
@@ -424,8 +425,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         timer = nil
         switch last {
         case .closed: return
-        case .lingering(let lingerState): if lingerState.isDrainingBody { server.endBodyLinger() }
-        case .handling(_, let client): client.markLeft()
+        case .lingering(let lingerState): if lingerState.isDrainingBody { server.releaseBodyDrainSlot() }
+        case .handling(_, let client): client.markDisconnected()
         case .streaming(let handle): handle.handleStreamEnded()
         case .head, .body, .writing: break
         }
@@ -439,8 +440,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     /// Closes an idle connection, and ends long polls and streams, because the server is shutting down.
     func handleServerShutdown() {
         switch state {
-        case .head where input.isEmpty: beginLingering()
-        case .handling(_, let client): client.markLeft()
+        case .head where input.isEmpty: beginLingeringClose()
+        case .handling(_, let client): client.markDisconnected()
         case .streaming(let handle):
             if let shutdownHandler = handle.onServerShutdown {
                 handle.onServerShutdown = nil
@@ -475,7 +476,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private func checkTimeouts() {
         switch clock.expiredTimeout(at: now) {
         case nil: scheduleTimeoutCheck()
-        case .idle: beginLingering()
+        case .idle: beginLingeringClose()
         case .slowReader: close()
         case .keepAliveDue: sendKeepAlivePadding()
         case .slowHead: respondAndClose(with: server.faultResponse(.slowHead))

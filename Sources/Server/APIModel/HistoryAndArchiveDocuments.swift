@@ -25,7 +25,7 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
         }
         let totals = report.sums.totals.sorted { $0.key < $1.key }.map { name, total in
             let stats = Self.statsMembers(
-                total.stats, waiting: report.sums.meanWaiting(of: total),
+                total.stats, waiting: report.sums.meanWaitingTaskCount(of: total),
                 includesQueueStats: includesQueueStats && query.by == .queue)
             return OrderedObject([("name", name)] + stats + [("worst_at", total.worstAt)])
         }

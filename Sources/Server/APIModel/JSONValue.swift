@@ -52,7 +52,7 @@ public struct RawJSON: Hashable, Sendable, Decodable, JSONWritable {
     public init(_ bytes: [UInt8]) { self.bytes = bytes }
 
     /// Decodes and re-encodes the value, because `Decodable` does not expose the original bytes.
-    public init(from decoder: any Decoder) throws { bytes = JSONWriter.bytes(of: try JSONValue(from: decoder)) }
+    public init(from decoder: any Decoder) throws { bytes = JSONWriter.encodedBytes(of: try JSONValue(from: decoder)) }
 
     public func write(to json: inout JSONWriter) { json.writeRaw(bytes) }
 

@@ -47,9 +47,11 @@ extension ResponseDocument {
         for field in fields { try field.encode(into: &container) }
     }
 
-    public static func == (a: Self, b: Self) -> Bool { JSONWriter.bytes(of: a) == JSONWriter.bytes(of: b) }
+    public static func == (a: Self, b: Self) -> Bool {
+        JSONWriter.encodedBytes(of: a) == JSONWriter.encodedBytes(of: b)
+    }
 
-    public func hash(into hasher: inout Hasher) { hasher.combine(JSONWriter.bytes(of: self)) }
+    public func hash(into hasher: inout Hasher) { hasher.combine(JSONWriter.encodedBytes(of: self)) }
 
     private var fields: [any AnyField] { Mirror(reflecting: self).children.compactMap { $0.value as? any AnyField } }
 }

@@ -70,24 +70,24 @@ extension SubmissionDocument: JSONWritable {
     ///   schedule's task cannot have a delay.
     package func write(to json: inout JSONWriter, withNulls: Bool) {
         json.writeObject(CodingKeys.self) { object in
-            func put(_ key: CodingKeys, _ value: (some JSONWritable)?) {
+            func writeMember(_ key: CodingKeys, value: (some JSONWritable)?) {
                 if withNulls || value != nil { object.put(key, value) }
             }
-            put(.taskType, taskType)
-            put(.payload, payload)
-            put(.priority, priority)
-            put(.queue, queue)
-            put(.maxRetries, maxRetries)
-            put(.retry, retry)
-            put(.timeout, timeout)
-            if let delay { put(.delay, delay) }
-            put(.expiresIn, expiresIn)
-            put(.delivery, delivery)
-            put(.callbackURL, callbackURL)
-            put(.resultTTL, resultTTL)
-            put(.metadata, metadata)
-            put(.fairnessKey, fairnessKey)
-            put(.submittedBy, submittedBy)
+            writeMember(.taskType, value: taskType)
+            writeMember(.payload, value: payload)
+            writeMember(.priority, value: priority)
+            writeMember(.queue, value: queue)
+            writeMember(.maxRetries, value: maxRetries)
+            writeMember(.retry, value: retry)
+            writeMember(.timeout, value: timeout)
+            if let delay { writeMember(.delay, value: delay) }
+            writeMember(.expiresIn, value: expiresIn)
+            writeMember(.delivery, value: delivery)
+            writeMember(.callbackURL, value: callbackURL)
+            writeMember(.resultTTL, value: resultTTL)
+            writeMember(.metadata, value: metadata)
+            writeMember(.fairnessKey, value: fairnessKey)
+            writeMember(.submittedBy, value: submittedBy)
         }
     }
 }

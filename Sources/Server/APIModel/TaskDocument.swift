@@ -374,7 +374,7 @@ extension TaskDocument.Failure: JSONWritable {
         self.init(
             type: failure.type, message: failure.message, isRetryable: failure.isRetryable, cause: error.cause,
             codeLocation: error.location?.text, version: error.version, trace: error.trace,
-            group: taskType.map { error.group(of: $0).description })
+            group: taskType.map { error.errorGroupID(forTaskType: $0).description })
     }
 
     /// A one-line summary for tables, such as `PaymentError: card expired`.

@@ -115,7 +115,7 @@ extension WorkflowDocument {
         let failure = step.error.map { TaskFailure(type: $0.type, message: $0.message, isRetryable: false) }
         return WorkflowBlocker(
             .failed, task: step.id, name: step.ref, taskType: step.taskType, queue: "",
-            text: WorkflowBlocker.text(step.status, after: failure))
+            text: WorkflowBlocker.formatState(step.status, after: failure))
     }
 }
 
@@ -181,7 +181,7 @@ private struct GraphCondenser {
             let isGroup = containedGroups.count == 1 && boxTasks.allSatisfy { $0.group != nil }
             var box = WorkflowGraphDocument.Box()
             box.index = index
-            box.name = isGroup ? containedGroups[0].name : Self.boxName(for: boxTasks.map(\.ref), type: type)
+            box.name = isGroup ? containedGroups[0].name : Self.stepGroupName(forRefs: boxTasks.map(\.ref), type: type)
             box.taskType = type
             box.role = boxTasks[0].role
             box.after = after.sorted()
@@ -236,7 +236,7 @@ private struct GraphCondenser {
 
     /// Returns the common prefix of the refs, such as `pages` for `pages-0` and `pages-1`. Falls back to the task type
     /// if the refs share no whole word.
-    private static func boxName(for refs: [String], type: String?) -> String {
+    private static func stepGroupName(forRefs refs: [String], type: String?) -> String {
         guard let first = refs.first, let last = refs.last, refs.count > 1 else { return refs.first ?? "" }
         guard let type else { return "\(first) ... \(last)" }
         var stem = first[...]

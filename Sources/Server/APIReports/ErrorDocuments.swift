@@ -41,7 +41,7 @@ public struct ErrorsDocument: ResponseDocument {
             attempts = group.attempts
             first = group.first
             last = group.last
-            let minute = ErrorGroup.minute(of: now)
+            let minute = ErrorGroup.minutesSinceEpoch(of: now)
             minutes = (0..<Int64(Limits.errorMinutes)).reversed().map { group.minutes[minute - $0] ?? 0 }
             versions = group.versions.sorted()
             queues = group.queues.sorted()

@@ -129,11 +129,11 @@ final class NodeContext: Sendable {
     func nodeID(named name: NodeName) -> NodeID? { name == self.name ? identity : links.peers[name] }
 
     /// Records that an operator has declared a dead process permanently gone.
-    func dismiss(_ process: NodeID) {
+    func markPermanentlyGone(_ process: NodeID) {
         shared.withLock { [now] shared in _ = shared.dismissed.set(process, to: (), at: now) }
     }
 
-    func isDismissed(_ process: NodeID) -> Bool {
+    func isMarkedPermanentlyGone(_ process: NodeID) -> Bool {
         shared.withLock { [now] in $0.dismissed.value(of: process, at: now) != nil }
     }
 

@@ -264,7 +264,7 @@ extension NodeCore {
 
     /// Returns the problem that blocks a schedule's next firing. Nil if there is none, or if this node is not the
     /// schedule's home.
-    package func problem(ofSchedule name: String) -> String? {
+    package func firingBlocker(ofSchedule name: String) -> String? {
         context.schedules.statuses(named: name).first?.problem
     }
 

@@ -44,5 +44,5 @@ public struct WorkflowAccess: Sendable {
     /// - Returns: The task IDs in order, including the IDs of tasks that already existed.
     /// - Throws: `workflow_over` if the workflow accepts no more tasks, `unknown_task_type`, `workflow_full`, or the
     ///   retryable `workflow_unavailable`.
-    public func add(_ tasks: [ChildTask]) async throws(HandlerError) -> [TaskID] { try await addTasks(tasks) }
+    public func addChildTasks(_ tasks: [ChildTask]) async throws(HandlerError) -> [TaskID] { try await addTasks(tasks) }
 }

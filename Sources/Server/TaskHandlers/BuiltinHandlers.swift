@@ -12,7 +12,7 @@ public enum BuiltinHandlers {
     ///   - programs: The directory of the programs that tasks may run. If nil, tasks cannot run programs.
     ///   - secretDirectory: The secrets that tasks may reference. If nil, there are none.
     ///   - subprocess: The command that runs an attempt in a subprocess. If nil, attempts cannot be isolated.
-    public static func all(
+    public static func makeAll(
         http: OutboundHTTP, secrets: WebhookSecrets? = nil, mail: MailServer? = nil, programs: String? = nil,
         secretDirectory: SecretDirectory? = nil, subprocess: SubprocessCommand? = nil
     ) -> [any TaskHandler] {

@@ -72,8 +72,8 @@ extension Span: JSONWritable {
             if let parent { object.put(.parentSpanId, hexadecimal(parent)) }
             object.put(.name, name)
             object.put(.kind, kind.rawValue)
-            object.put(.startTimeUnixNano, Self.nanoseconds(start))
-            object.put(.endTimeUnixNano, Self.nanoseconds(end))
+            object.put(.startTimeUnixNano, Self.unixNanosecondsText(start))
+            object.put(.endTimeUnixNano, Self.unixNanosecondsText(end))
             object.put(.attributes, attributes)
             guard let errorMessage else { return }
             object.put(.status) { json in
@@ -85,7 +85,7 @@ extension Span: JSONWritable {
         }
     }
 
-    private static func nanoseconds(_ time: Timestamp) -> String { "\(max(0, time.milliseconds))000000" }
+    private static func unixNanosecondsText(_ time: Timestamp) -> String { "\(max(0, time.milliseconds))000000" }
 }
 
 extension Span.Attribute: JSONWritable {

@@ -26,17 +26,18 @@ struct TaskSpans {
 
     static func isSampled(_ record: TaskRecord, _ sampler: TraceSampler) -> Bool {
         // A workflow has no spans of its own, because only its tasks run.
-        record.status.isFinal && !record.spec.isWorkflow && sampler.shouldSample(record.id, context(of: record))
+        record.status.isFinal && !record.spec.isWorkflow
+            && sampler.shouldSample(record.id, parentTraceContext(of: record))
     }
 
-    private static func context(of record: TaskRecord) -> TraceContext? {
+    private static func parentTraceContext(of record: TaskRecord) -> TraceContext? {
         record.spec.metadata.first { $0.key == "traceparent" }.flatMap { TraceContext($0.value) }
     }
 
     private init(_ record: TaskRecord, _ owner: NodeName) {
         self.record = record
         self.owner = owner
-        let context = Self.context(of: record)
+        let context = Self.parentTraceContext(of: record)
         trace = context?.trace ?? TraceID(high: record.id.high, low: record.id.low)
         submitterSpan = context?.span
     }
@@ -67,11 +68,11 @@ struct TaskSpans {
                     isRetryable: true)
             case .ended, .retried, .changed, .cancelRequested, .released: continue
             }
-            addAttempt(
+            addAttemptSpan(
                 step.token, step.node, from: step.startedAt ?? step.leasedAt, since: &since, until: step.at, problem)
         }
         guard let token = record.finalToken, token.run == record.run else {
-            return addWait(since, end, spanID(.end), problem: record.status.name)
+            return addWaitSpan(since, end, spanID(.end), problem: record.status.name)
         }
         let start = record.leasedAt.map { record.startedAt ?? $0 }
         var problem = record.failure
@@ -81,18 +82,18 @@ struct TaskSpans {
         }
         // An attempt that was abandoned but completed anyway has its start time in the task's history.
         let former = steps.first { $0.token == token }
-        addAttempt(
+        addAttemptSpan(
             token, record.worker, from: start ?? former?.startedAt ?? former?.leasedAt, since: &since, until: end,
             record.status == .completed ? nil : problem)
     }
 
-    private mutating func addAttempt(
+    private mutating func addAttemptSpan(
         _ token: FencingToken?, _ node: NodeName?, from start: Timestamp?, since: inout Timestamp, until end: Timestamp,
         _ problem: TaskFailure?
     ) {
         guard let token else { return }
         let start = max(start ?? since, since)
-        addWait(since, start, spanID(.wait, token))
+        addWaitSpan(since, start, spanID(.wait, token))
         var attributes: [Span.Attribute] = [
             .init("apus.attempt", Int64(token.attempt)), .init("apus.run", Int64(token.run)),
         ]
@@ -109,7 +110,7 @@ struct TaskSpans {
     /// Adds a span for the time that the task waited.
     ///
     /// - Parameter problem: The error type, if the task finished without an attempt.
-    private mutating func addWait(_ start: Timestamp, _ end: Timestamp, _ id: UInt64, problem: String? = nil) {
+    private mutating func addWaitSpan(_ start: Timestamp, _ end: Timestamp, _ id: UInt64, problem: String? = nil) {
         guard end > start || problem != nil else { return }
         addSpan(
             "wait", .internalOperation, id, parent: self.spanID(.submission), start, end,

@@ -85,7 +85,7 @@ public final class TraceExporter: Sendable {
 
     /// Removes and returns the tasks for one request. Returns an empty list if no batch is due, and nil once the
     /// exporter is closed and empty.
-    private func nextBatch() -> [TaskRecord]? {
+    private func takeNextBatch() -> [TaskRecord]? {
         mailbox.withLock { box in
             guard let oldest = box.oldest else { return box.isClosing ? nil : [] }
             guard box.isClosing || box.spans >= Self.spansPerRequest || ContinuousClock.now - oldest >= Self.batchDelay
@@ -107,11 +107,11 @@ public final class TraceExporter: Sendable {
 
     public func start() {
         let sending = Task {
-            while !Task.isCancelled, let tasks = nextBatch() {
+            while !Task.isCancelled, let tasks = takeNextBatch() {
                 logLostTraces()
                 if tasks.isEmpty {
                     // Cancellation ends the pause, and then the loop.
-                    await Task.pause(for: Self.pollInterval)
+                    await Task.sleepUntilElapsedOrCancelled(for: Self.pollInterval)
                 } else {
                     await send(tasks)
                 }
@@ -121,7 +121,7 @@ public final class TraceExporter: Sendable {
     }
 
     /// Sends the remaining traces, and gives up after `limit`.
-    public func finish(within limit: Duration) async {
+    public func flushAndStop(within limit: Duration) async {
         let sending = mailbox.withLock { box in
             box.isClosing = true
             return box.sending
@@ -137,7 +137,7 @@ public final class TraceExporter: Sendable {
             defer { box.tasks = [] }
             return box.tasks.count
         }
-        if left > 0 { recordLoss(left, "the node is shutting down") }
+        if left > 0 { recordLostTraces(left, "the node is shutting down") }
         logLostTraces(isLast: true)
     }
 
@@ -149,7 +149,8 @@ public final class TraceExporter: Sendable {
         let document = SpanDocument(
             service: settings.service, node: node.rawValue, resource: settings.resource, spans: spans)
         let request = OutboundRequest(
-            .post, settings.url, headers: headers, body: JSONWriter.bytes(of: document, reserving: 700 * spans.count),
+            .post, settings.url, headers: headers,
+            body: JSONWriter.encodedBytes(of: document, reserving: 700 * spans.count),
             timeout: Self.requestTimeout, maxResponseBytes: 4096)
         var backoff = Duration.seconds(1)
         var hasLoggedFailure = false
@@ -167,11 +168,11 @@ public final class TraceExporter: Sendable {
                     delay = max(backoff, min(requested, Self.maxRetryAfter))
                 default:
                     let text = String(decoding: response.body.prefix(200), as: UTF8.self)
-                    return recordLoss(tasks.count, "the collector returned HTTP \(response.status): \(text)")
+                    return recordLostTraces(tasks.count, "the collector returned HTTP \(response.status): \(text)")
                 }
             } catch {
                 // A request that timed out may have arrived. The retry is harmless, because it has the same span IDs.
-                if case .cancelled = error { return recordLoss(tasks.count, "the node is shutting down") }
+                if case .cancelled = error { return recordLostTraces(tasks.count, "the node is shutting down") }
                 reason = "\(error)"
             }
             if !hasLoggedFailure {
@@ -180,7 +181,7 @@ public final class TraceExporter: Sendable {
                 hasLoggedFailure = true
             }
             logLostTraces()
-            do { try await sleep(delay) } catch { return recordLoss(tasks.count, "the node is shutting down") }
+            do { try await sleep(delay) } catch { return recordLostTraces(tasks.count, "the node is shutting down") }
             backoff = min(backoff * 2, Self.maxBackoff)
         }
     }
@@ -190,11 +191,11 @@ public final class TraceExporter: Sendable {
         // Do not retry a partial success, because the collector has accepted the other spans.
         let text = String(decoding: response.body, as: UTF8.self)
         if text.contains("\"rejectedSpans\""), !text.contains(/"rejectedSpans"\s*:\s*"?0"?[,}\s]/) {
-            recordLoss(tasks, "the collector rejected some spans: \(text.prefix(200))")
+            recordLostTraces(tasks, "the collector rejected some spans: \(text.prefix(200))")
         }
     }
 
-    private func recordLoss(_ tasks: Int, _ reason: String) {
+    private func recordLostTraces(_ tasks: Int, _ reason: String) {
         mailbox.withLock { $0.lost = ($0.lost.tasks + tasks, reason) }
     }
 

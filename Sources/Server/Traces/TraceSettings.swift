@@ -23,12 +23,14 @@ public struct TraceSettings: Hashable, Sendable {
     /// - Parameter warnings: Receives a message for each invalid value. Such values are ignored rather than fatal,
     ///   because the variables may be meant for other programs.
     public init?(_ environment: [String: String], warnings: inout [String]) {
-        func variable(_ name: String) -> String? { environment[name].flatMap { $0.isEmpty ? nil : $0 } }
-        guard variable("OTEL_SDK_DISABLED")?.lowercased() != "true", variable("OTEL_TRACES_EXPORTER") != "none" else {
+        func environmentValue(_ name: String) -> String? { environment[name].flatMap { $0.isEmpty ? nil : $0 } }
+        guard environmentValue("OTEL_SDK_DISABLED")?.lowercased() != "true",
+            environmentValue("OTEL_TRACES_EXPORTER") != "none"
+        else {
             return nil
         }
-        let name = variable(Self.tracesEndpoint) == nil ? Self.endpoint : Self.tracesEndpoint
-        guard var url = variable(name) else { return nil }
+        let name = environmentValue(Self.tracesEndpoint) == nil ? Self.endpoint : Self.tracesEndpoint
+        guard var url = environmentValue(name) else { return nil }
         if name == Self.endpoint { url += url.hasSuffix("/") ? "v1/traces" : "/v1/traces" }
         do throws(WebAddress.Invalid) {
             _ = try WebAddress(url)
@@ -37,8 +39,8 @@ public struct TraceSettings: Hashable, Sendable {
             return nil
         }
         self.url = url
-        func pairs(in list: String, isName: (String) -> Bool) -> [(name: String, value: String)] {
-            (variable(list)?.split(separator: ",") ?? []).compactMap { pair in
+        func keyValuePairs(inVariable list: String, isName: (String) -> Bool) -> [(name: String, value: String)] {
+            (environmentValue(list)?.split(separator: ",") ?? []).compactMap { pair in
                 // A value may contain spaces, as in `Authorization=Basic dXNl`.
                 let parts = pair.split(separator: "=", maxSplits: 1).map { $0.trimmingCharacters(in: .whitespaces) }
                 guard parts.count == 2, isName(parts[0]) else {
@@ -49,16 +51,19 @@ public struct TraceSettings: Hashable, Sendable {
                 return (parts[0], parts[1].removingPercentEncoding ?? parts[1])
             }
         }
-        for (name, value) in pairs(in: "OTEL_RESOURCE_ATTRIBUTES", isName: { !$0.isEmpty }) { resource[name] = value }
+        for (name, value) in keyValuePairs(inVariable: "OTEL_RESOURCE_ATTRIBUTES", isName: { !$0.isEmpty }) {
+            resource[name] = value
+        }
         let resourceService = resource.removeValue(forKey: "service.name")
-        service = variable("OTEL_SERVICE_NAME") ?? resourceService ?? "apus"
+        service = environmentValue("OTEL_SERVICE_NAME") ?? resourceService ?? "apus"
         headers = [:]
-        let list = variable(Self.tracesHeaderList) == nil ? Self.headerList : Self.tracesHeaderList
-        for (name, value) in pairs(in: list, isName: { HTTPField.Name($0) != nil }) {
+        let list = environmentValue(Self.tracesHeaderList) == nil ? Self.headerList : Self.tracesHeaderList
+        for (name, value) in keyValuePairs(inVariable: list, isName: { HTTPField.Name($0) != nil }) {
             if let name = HTTPField.Name(name) { headers[name] = value }
         }
         sampler = TraceSampler(
-            variable("OTEL_TRACES_SAMPLER"), argument: variable("OTEL_TRACES_SAMPLER_ARG"), warnings: &warnings)
+            environmentValue("OTEL_TRACES_SAMPLER"), argument: environmentValue("OTEL_TRACES_SAMPLER_ARG"),
+            warnings: &warnings)
         if sampler == .never { return nil }
     }
 }

@@ -52,7 +52,7 @@ struct ClusterClientTests {
         let ready = try await Server(status: .ok, body: "{}")
         let client = ClusterClient(nodes: [hanging.url, try await deadURL(), draining.url, ready.url])
         let startTime = ContinuousClock.now
-        #expect(try await client.reachableNode() == ready.url)
+        #expect(try await client.findReachableNodeURL() == ready.url)
         #expect(
             ContinuousClock.now - startTime < .milliseconds(700), "the client must not wait for the unresponsive node")
         for server in [hanging, draining, ready] { await server.close() }
@@ -61,7 +61,7 @@ struct ClusterClientTests {
     @Test func unreadyNodeIsChosenIfNoNodeIsReady() async throws {
         let hanging = try await Server()
         let draining = try await Server(status: .serviceUnavailable)
-        #expect(try await ClusterClient(nodes: [hanging.url, draining.url]).reachableNode() == draining.url)
+        #expect(try await ClusterClient(nodes: [hanging.url, draining.url]).findReachableNodeURL() == draining.url)
         for server in [hanging, draining] { await server.close() }
     }
 
@@ -69,7 +69,7 @@ struct ClusterClientTests {
         let hanging = try await Server()
         let client = ClusterClient(nodes: [hanging.url, try await deadURL()])
         let startTime = ContinuousClock.now
-        let failure = await #expect(throws: CommandFailure.self) { try await client.reachableNode() }
+        let failure = await #expect(throws: CommandFailure.self) { try await client.findReachableNodeURL() }
         #expect(failure?.code == 2)
         // The timeout is half a second, but the bound allows for a busy machine.
         #expect(ContinuousClock.now - startTime < .seconds(5))

@@ -14,7 +14,7 @@ import Testing
         let line =
             #"{"time":"2026-12-22T14:03:22.110Z","level":"info","message":"link\ndown","node":"node-1","peer":"node-2","at":"x"}"#
         let event = try #require(LogLine(Array(line.utf8)))
-        let text = event.text(terminal: terminal)
+        let text = event.formattedText(terminal: terminal)
         #expect(text.hasSuffix(" info     node-1: link\n    down  peer=node-2 at=x"))
         for other in [#"{"a": 1}"#, "{", "2026-12-22T14:03:22+0000 info apus.node-1: [ApusNodeCore] left", ""] {
             #expect(LogLine(Array(other.utf8)) == nil)

@@ -47,7 +47,7 @@ struct StatusReportTests {
     private func lines(
         _ report: StatusReport, isWide: Bool = false, isColored: Bool = false, columns: Int? = nil
     ) -> [String] {
-        report.lines(
+        report.renderLines(
             isWide: isWide, terminal: Terminal(usesColor: isColored, isInteractive: false, columns: columns))
     }
 
@@ -224,9 +224,9 @@ struct StatusReportTests {
         ])
         table.rows = [["1", "2", "3"], ["long", "22", "x"]]
         let terminal = Terminal(usesColor: false, isInteractive: false)
-        #expect(table.lines(width: nil, terminal: terminal) == ["A     BB  CCC", "1      2  3", "long  22  x"])
-        #expect(table.lines(width: 12, terminal: terminal) == ["A     BB", "1      2", "long  22"])
-        #expect(table.lines(width: 1, terminal: terminal) == ["A", "1", "long"])
+        #expect(table.renderLines(width: nil, terminal: terminal) == ["A     BB  CCC", "1      2  3", "long  22  x"])
+        #expect(table.renderLines(width: 12, terminal: terminal) == ["A     BB", "1      2", "long  22"])
+        #expect(table.renderLines(width: 1, terminal: terminal) == ["A", "1", "long"])
     }
 
     @Test(arguments: [(0, "0"), (99_999, "99999"), (100_000, "100k"), (99_999_999, "99999k"), (100_000_000, "100M")])

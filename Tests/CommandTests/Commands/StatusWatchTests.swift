@@ -21,36 +21,38 @@ import Testing
     @Test func eachFailoverPhaseIsReportedOnce() throws {
         var tracker = ClusterChangeTracker()
         var cluster = SampleCluster()
-        #expect(tracker.update(try cluster.document(), at: try time(1)).isEmpty, "the report shows the current state")
+        #expect(
+            tracker.detectChanges(in: try cluster.document(), at: try time(1)).isEmpty,
+            "the report shows the current state")
 
         cluster.nodes[1].state = "dead"
         cluster.nodes[1].since = 2.17
         cluster.isFullyReplicated = false
         cluster.failovers = [failoverJSON("")]
-        let first = tracker.update(try cluster.document(), at: try time(2.2))
+        let first = tracker.detectChanges(in: try cluster.document(), at: try time(2.2))
         #expect(first.map(\.text) == ["node-2 is dead", "failover: node-3 took over 412 tasks from node-2"])
         #expect(first.first?.at == (try time(2.17)))
 
         let times = #", "last_heard": "\#(SampleCluster.time(2.1))", "first_start": "\#(SampleCluster.time(2.21))""#
         cluster.failovers = [failoverJSON(times)]
-        let second = tracker.update(try cluster.document(), at: try time(2.3))
+        let second = tracker.detectChanges(in: try cluster.document(), at: try time(2.3))
         #expect(second.map(\.text) == ["work resumed 0.11s after node-2 was last seen"])
 
         cluster.failovers = [failoverJSON(times + #", "left": 0, "was_running": 4"#)]
-        let third = tracker.update(try cluster.document(), at: try time(2.9))
+        let third = tracker.detectChanges(in: try cluster.document(), at: try time(2.9))
         #expect(third.map(\.text) == ["412 tasks from node-2 finished (4 interrupted and run again)"])
 
         cluster.isFullyReplicated = true
         #expect(
-            tracker.update(try cluster.document(), at: try time(3)).map(\.text) == [
+            tracker.detectChanges(in: try cluster.document(), at: try time(3)).map(\.text) == [
                 "replication restored: every task has 2 replicas"
             ])
-        #expect(tracker.update(try cluster.document(), at: try time(4)).isEmpty)
-        #expect(tracker.update(nil, at: try time(5)).map(\.text) == ["cluster is unreachable"])
-        #expect(tracker.update(nil, at: try time(6)).isEmpty)
+        #expect(tracker.detectChanges(in: try cluster.document(), at: try time(4)).isEmpty)
+        #expect(tracker.detectChanges(in: nil, at: try time(5)).map(\.text) == ["cluster is unreachable"])
+        #expect(tracker.detectChanges(in: nil, at: try time(6)).isEmpty)
         cluster.nodes[1] = .init(name: "node-2", generation: 2, since: 7)
         #expect(
-            tracker.update(try cluster.document(), at: try time(8)).map(\.text) == [
+            tracker.detectChanges(in: try cluster.document(), at: try time(8)).map(\.text) == [
                 "node-2 rejoined", "reconnected to node-1",
             ])
     }
@@ -64,10 +66,10 @@ import Testing
         let report = StatusReport(cluster: try cluster.document(), now: now)
         let terminal = Terminal(usesColor: false, isInteractive: false, columns: 100)
         #expect(
-            report.lines(isWide: false, terminal: terminal)[5]
+            report.renderLines(isWide: false, terminal: terminal)[5]
                 == "Failovers:    node-2 failed 12s ago: 412 tasks moved to node-3, work resumed after 0.11s")
         let later = StatusReport(cluster: try cluster.document(), now: now + 90_000)
-        #expect(!later.lines(isWide: false, terminal: terminal).contains { $0.contains("Failovers") })
+        #expect(!later.renderLines(isWide: false, terminal: terminal).contains { $0.contains("Failovers") })
     }
 
     @Test func theLongestWaitNamesItsQueueIfKnown() throws {
@@ -75,13 +77,13 @@ import Testing
         var report = StatusReport(cluster: sample.cluster)
         let terminal = Terminal(usesColor: false, isInteractive: false, columns: 100)
         #expect(
-            report.lines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s")
+            report.renderLines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s")
         var queues = QueuesDocument([])
         queues.queues = sample.queues
         report.queues = queues
-        #expect(report.lines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s in queue mail")
+        #expect(report.renderLines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s in queue mail")
         #expect(
-            !report.lines(isWide: false, terminal: terminal).contains { $0.contains("lost") },
+            !report.renderLines(isWide: false, terminal: terminal).contains { $0.contains("lost") },
             "there is nothing to print")
         #expect(LongestWait(sample.queues.filter(\.settings.isPaused))?.text == "15m in queue reports (paused)")
     }

@@ -20,7 +20,7 @@ import Testing
     ) -> [String] {
         let terminal = Terminal(usesColor: isColored, isInteractive: true, columns: columns, rows: rows)
         var screen = TopScreen(data: data, terminal: terminal)
-        return screen.lines(&state)
+        return screen.renderLines(&state)
     }
 
     private func rowNames(_ lines: [String]) -> [String] {
@@ -39,7 +39,7 @@ import Testing
                 _ = state.handleKey(.character(key))
                 let lines = lines(data, &state, columns: columns, rows: rows, isColored: isColored)
                 #expect(lines.count == rows)
-                for line in lines { #expect(ScreenText.width(line) < columns, "\(line)") }
+                for line in lines { #expect(ScreenText.displayWidth(of: line) < columns, "\(line)") }
                 #expect(isColored || !lines.joined().contains("\u{1B}"))
             }
         }
@@ -103,7 +103,7 @@ import Testing
         _ = state.handleKey(.character("4"))
         #expect(lines(data, &state)[5].contains("there is no such"))
         #expect(lines(data, &state, columns: 140)[5].hasSuffix("  SMTPError: there is no such recipient"))
-        #expect(TopScreen.helpLines(true).allSatisfy { ScreenText.width($0) < 80 })
+        #expect(TopScreen.helpLines(mayWrite: true).allSatisfy { ScreenText.displayWidth(of: $0) < 80 })
     }
 
     @Test func queuesAreSortedByLongestWaitAndNodesByName() throws {

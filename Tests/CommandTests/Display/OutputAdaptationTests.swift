@@ -9,7 +9,7 @@ struct OutputAdaptationTests {
             .init(title: "name"), .init(title: "when"), .init(title: "next", isNeverTruncated: true),
         ])
         table.rows = [["a-long-name-of-a-schedule-of-ours", "every 5 s", "2030-01-31 08:30"]]
-        let row = table.lines(width: width, terminal: .plain)[1]
+        let row = table.renderLines(width: width, terminal: .plain)[1]
         #expect(row.count == min(width, 62) && row.hasSuffix("  2030-01-31 08:30"))
         #expect(row.contains("every 5 s") || width < 39, "\(row)")
     }

@@ -13,7 +13,7 @@ import Testing
     ])
     func textIsClippedByDisplayWidth(text: String, columns: Int, expected: String) {
         #expect(ScreenText.truncated(text, to: columns) == expected)
-        #expect(ScreenText.width(ScreenText.truncated(text, to: columns)) <= columns)
+        #expect(ScreenText.displayWidth(of: ScreenText.truncated(text, to: columns)) <= columns)
     }
 
     @Test func textIsWrappedAtLineWidth() {

@@ -37,7 +37,7 @@ struct DrillTests {
     private func record(_ documents: [TaskDocument], accepted: UInt64) -> DrillRecord {
         var record = DrillRecord()
         record.recordAccepted((0..<accepted).map(id), at: time(-500))
-        for document in documents { record.tasks[document.id]?.record(document) }
+        for document in documents { record.tasks[document.id]?.recordPolledState(document) }
         return record
     }
 
@@ -117,7 +117,9 @@ struct DrillTests {
         let report = DrillReport(record)
         #expect(report.failoverTimes == [.milliseconds(130)])
         #expect((report.kills, report.pauses) == (2, 1))
-        #expect(report.lines(terminal: .plain)[1] == "Failover time: p50 0.13s, max 0.13s (measured for 1 of 2 kills)")
+        #expect(
+            report.renderLines(terminal: .plain)[1] == "Failover time: p50 0.13s, max 0.13s (measured for 1 of 2 kills)"
+        )
     }
 
     /// Probe task 2 started before the kill, so it does not count toward the failover time.
@@ -130,7 +132,7 @@ struct DrillTests {
                 probes: [id(2), id(1)], failoverAt: time(120))
         ]
         #expect(
-            DrillReport(record).lines(terminal: .plain).prefix(4) == [
+            DrillReport(record).renderLines(terminal: .plain).prefix(4) == [
                 "PASSED: 3 of 3 tasks completed, 0 lost, 0 with conflicting results",
                 "Failover time: p50 0.14s, max 0.14s (measured for 1 of 1 kill)",
                 "Failover time including queue wait: p50 16.00s, max 16.00s", "",
@@ -143,7 +145,7 @@ struct DrillTests {
         record.indeterminate = 3
         record.connectionFailures = 40
         record.unexpectedExits = ["node-2"]
-        let lines = DrillReport(record).lines(terminal: .plain)
+        let lines = DrillReport(record).renderLines(terminal: .plain)
         #expect(
             lines[0]
                 == "FAILED: 1 of 12345 tasks completed, 12343 lost, 0 with conflicting results; a node exited unexpectedly"

@@ -11,27 +11,27 @@ struct ProcessIdentityTests {
 
     @Test func aProcessIsRunningThenStoppedThenGone() async throws {
         let process = try launch("exec sleep 60")
-        defer { process.signal(SIGKILL) }
+        defer { process.sendSignal(SIGKILL) }
         #expect(process.state == .running)
-        process.signal(SIGSTOP)
+        process.sendSignal(SIGSTOP)
         #expect(try await pollUntil(within: .seconds(5), every: .milliseconds(2)) { process.state == .stopped })
-        process.signal(SIGCONT)
+        process.sendSignal(SIGCONT)
         #expect(try await pollUntil(within: .seconds(5), every: .milliseconds(2)) { process.state == .running })
-        #expect(process.signal(SIGKILL))
+        #expect(process.sendSignal(SIGKILL))
         // The process has not been reaped, so it is a zombie, which counts as gone.
         #expect(try await pollUntil(within: .seconds(5), every: .milliseconds(2)) { process.state == .exited })
-        #expect(!process.signal(SIGKILL))
+        #expect(!process.sendSignal(SIGKILL))
         #expect(try await process.waitForExit(within: .seconds(5)))
     }
 
     @Test func processWithReusedPIDIsNeverSignalled() throws {
         let process = try launch("exec sleep 60")
-        defer { process.signal(SIGKILL) }
+        defer { process.sendSignal(SIGKILL) }
         for (ticks, boot) in [(process.startTicks + 1, process.boot), (process.startTicks, "another boot")] {
             let text = #"{"pid": \#(process.pid), "startTicks": \#(ticks), "boot": "\#(boot)"}"#
             let other = try JSONDecoder().decode(ProcessIdentity.self, from: Data(text.utf8))
             #expect(other.state == .exited)
-            #expect(!other.signal(SIGKILL))
+            #expect(!other.sendSignal(SIGKILL))
         }
         #expect(process.state == .running)
     }

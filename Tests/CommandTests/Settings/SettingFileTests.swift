@@ -30,7 +30,9 @@ import Testing
 
     @Test func settingFilesAreLimitedTo64KiB() async throws {
         let limit = 64 << 10
-        for (setting, text) in [(NodeSetting.smtp, "smtp://mail.example"), (.webhookSecrets, WebhookSecrets.random())] {
+        for (setting, text) in [
+            (NodeSetting.smtp, "smtp://mail.example"), (.webhookSecrets, WebhookSecrets.generateSecret()),
+        ] {
             #expect(problems([setting: try write(text, to: "file", size: limit)]) == [])
             let above = problems([setting: try write(text, to: "file", size: limit + 1)])
             #expect(above.count == 1 && above[0].contains("larger than 65536 bytes"), "\(above)")
@@ -49,7 +51,7 @@ import Testing
         try FileManager.default.createSymbolicLink(atPath: directory.path + "/link", withDestinationPath: "work")
         let key = try write("", to: "work/key")
         let inside: [NodeSetting: String] = [
-            .webhookSecrets: try write(WebhookSecrets.random(), to: "work/secrets"), .programs: work,
+            .webhookSecrets: try write(WebhookSecrets.generateSecret(), to: "work/secrets"), .programs: work,
             .smtp: try write("smtp://mail.example", to: "work/smtp"), .data: directory.path + "/link/new/data",
             .backups: directory.path + "/new/../work/backups", .redis: "rediss://127.0.0.1:1?cert=\(key)&key=\(key)",
         ]

@@ -9,7 +9,7 @@ import Testing
 @testable import ApusHTTPAPI
 
 private func decode<Document: Decodable>(_ document: some JSONWritable, as type: Document.Type) throws -> Document {
-    try JSONDecoder().decode(type, from: Data(JSONWriter.bytes(of: document)))
+    try JSONDecoder().decode(type, from: Data(JSONWriter.encodedBytes(of: document)))
 }
 
 @Suite struct DocumentTests {
@@ -44,7 +44,7 @@ private func decode<Document: Decodable>(_ document: some JSONWritable, as type:
     }
 
     @Test func payloadsAndResultsAreWrittenByteForByte() {
-        let text = String(decoding: JSONWriter.bytes(of: TaskDocument(Samples.task)), as: UTF8.self)
+        let text = String(decoding: JSONWriter.encodedBytes(of: TaskDocument(Samples.task)), as: UTF8.self)
         #expect(text.hasSuffix(#""payload":{"b" : 1,  "a":[1.50, "\u00e9"]},"result":[ 1 ]}"#))
     }
 
@@ -55,12 +55,12 @@ private func decode<Document: Decodable>(_ document: some JSONWritable, as type:
 
     @Test(arguments: [(0.0, "0"), (1.0, "1"), (1.5, "1.5"), (-0.25, "-0.25"), (1e300, "1e+300"), (.infinity, "null")])
     func numbersAreWrittenInShortestForm(value: Double, text: String) {
-        #expect(JSONWriter.bytes(of: value) == Array(text.utf8))
+        #expect(JSONWriter.encodedBytes(of: value) == Array(text.utf8))
     }
 
     @Test func taskIDsAreWrittenAsTheirDescription() {
         let id = TaskID(high: 0x0123_4567_89AB_CDEF, low: 0xFEDC_BA98_7654_3210)
-        #expect(JSONWriter.bytes(of: id) == Array("\"\(id)\"".utf8))
+        #expect(JSONWriter.encodedBytes(of: id) == Array("\"\(id)\"".utf8))
     }
 
     @Test func lostTaskTotalIsNilIfAnyCountIsUnknown() {

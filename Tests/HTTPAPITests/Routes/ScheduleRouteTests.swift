@@ -25,7 +25,7 @@ import Testing
     @Test func missedFiringsAreListedSeparately() throws {
         var report = Samples.schedule()
         report.recent.append(FiringRecord(time: Timestamp(milliseconds: 3000), outcome: .missed))
-        let text = String(decoding: JSONWriter.bytes(of: ScheduleDocument(report)), as: UTF8.self)
+        let text = String(decoding: JSONWriter.encodedBytes(of: ScheduleDocument(report)), as: UTF8.self)
         #expect(text.contains(#""missed":["1970-01-01T00:00:03.000Z"]"#), "\(text)")
         let shown = try JSONDecoder().decode(ScheduleDocument.self, from: Data(text.utf8))
         #expect(shown.recent.map(\.outcome) == ["left_out", "fired"])
@@ -155,8 +155,8 @@ import Testing
     }
 
     @Test func scheduledTasksAreListedWithTheirFiringTime() async throws {
-        let spec = TaskSpec(type: "echo").task(
-            of: Firing(schedule: "nightly", version: 7, time: Samples.time), delay: 0)
+        let spec = TaskSpec(type: "echo").makeSpec(
+            forFiring: Firing(schedule: "nightly", version: 7, time: Samples.time), delay: 0)
         let snapshot = TaskSnapshot(
             id: Samples.id, spec: spec, status: .pending, owner: Samples.node(1), createdAt: Samples.time)
         api.service.update { $0.page = TaskPage(tasks: [snapshot], next: nil, missing: []) }

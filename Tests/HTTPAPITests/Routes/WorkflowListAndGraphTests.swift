@@ -118,7 +118,7 @@ import Testing
     @Test func workflowStoredInTheRegistryHasAGraph() async throws {
         var workflow = snapshot([Step(ref: "a", type: "a"), Step(ref: "b", type: "b", parents: [0], status: .failed)])
         workflow.root.status = .failed
-        let document = JSONWriter.bytes(of: WorkflowDocument(workflow))
+        let document = JSONWriter.encodedBytes(of: WorkflowDocument(workflow))
         api.service.update { $0.workflow = .failure(.archived(document)) }
         let path = "/api/workflows/\(Samples.id)/graph"
         let graph = try await api(.get, path).decoded(as: WorkflowGraphDocument.self)

@@ -61,7 +61,7 @@ import Testing
         api.service.update { state in
             var task = Samples.task
             task.spec.queue = queue
-            state.lookups[Samples.id] = .archived(JSONWriter.bytes(of: TaskDocument(task)))
+            state.lookups[Samples.id] = .archived(JSONWriter.encodedBytes(of: TaskDocument(task)))
         }
         #expect(await api(.get, "/api/tasks/\(Samples.id)", as: token).status == status)
     }

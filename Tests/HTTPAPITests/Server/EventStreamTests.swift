@@ -166,7 +166,7 @@ import Testing
                 server.service.update { $0.lookups[Samples.id] = .expired }
                 #expect(try await next() == nil)
             }
-            let document = JSONWriter.bytes(of: TaskDocument(Samples.task))
+            let document = JSONWriter.encodedBytes(of: TaskDocument(Samples.task))
             server.service.update { $0.lookups[Samples.id] = .archived(document) }
             try await server.withConnection { client in
                 _ = try await Self.openStream(client, "?task=\(Samples.id)")
@@ -282,7 +282,8 @@ import Testing
         #expect(document.from == Timestamp(milliseconds: 97_000))
         #expect(document.nodes["node-1"]?.done == [nil, 2, nil])
         #expect(document.nodes["node-1"]?.oldest == [nil, 1.5, nil])
-        let decoded = try JSONDecoder().decode(SampleHistoryDocument.self, from: Data(JSONWriter.bytes(of: document)))
+        let decoded = try JSONDecoder().decode(
+            SampleHistoryDocument.self, from: Data(JSONWriter.encodedBytes(of: document)))
         #expect(decoded == document)
     }
 }

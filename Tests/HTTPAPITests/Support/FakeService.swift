@@ -307,7 +307,9 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     }
 
     func raiseFeatureLevel() async -> SubmissionRejection? { nil }
-    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(TaskLookupError) -> [String: TaskID] { [:] }
+    func groupStepIDs(forRefs refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
+        TaskID]
+    { [:] }
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage {
         ParentPage(parents: [PagedParent(id: task, ref: "a", outcome: ParentOutcome(end: .completed))], next: cursor)

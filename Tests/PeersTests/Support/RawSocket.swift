@@ -153,7 +153,7 @@ final class RawSocket: Sendable {
             while true {
                 let next = try self.parser.withLock { parser in
                     parser.limit = Limits.frameBytes
-                    return try parser.next()
+                    return try parser.nextFrame()
                 }
                 if let next { return next }
                 let bytes = try self.readBlocking()

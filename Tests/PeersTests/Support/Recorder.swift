@@ -85,6 +85,6 @@ final class Recorder: PeerDelegate {
     func received(message: Frame, from peer: NodeID) { record(.message(message, peer)) }
     func linkUp(_ peer: NodeID, version: UInt16) { record(.linkUp(peer, version)) }
     func linkDown(_ peer: NodeID, _ reason: LinkEnd) { record(.linkDown(peer, reason)) }
-    func processGone(_ peer: NodeID) { record(.processGone(peer)) }
-    func peerEvent(_ event: PeerEvent) { record(.event(event)) }
+    func peerProcessExited(_ peer: NodeID) { record(.processGone(peer)) }
+    func handlePeerEvent(_ event: PeerEvent) { record(.event(event)) }
 }

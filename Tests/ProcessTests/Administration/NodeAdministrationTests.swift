@@ -31,7 +31,7 @@ extension ProcessTests {
                 let leaveResponse = try await entryNode.send(.post, "/api/nodes/\(leavingNode.name)/leave")
                 #expect(leaveResponse.status == 202)
                 #expect(
-                    try leaveResponse.document(as: StatusDocument.self)
+                    try leaveResponse.decodeSuccessBody(as: StatusDocument.self)
                         == StatusDocument(status: "leaving", node: leavingNode.name))
                 try await cluster.waitUntil("the node has exited") { !leavingNode.isAlive }
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: [entryNode, drained])
@@ -40,7 +40,7 @@ extension ProcessTests {
                 let draining = try await entryNode.send(.post, "/api/nodes/\(drained.name)/drain")
                 #expect(draining.status == 202)
                 #expect(
-                    try draining.document(as: StatusDocument.self)
+                    try draining.decodeSuccessBody(as: StatusDocument.self)
                         == StatusDocument(status: "draining", node: drained.name))
                 try await cluster.waitUntil("the node accepts no more tasks") {
                     try await drained.send(.get, "/readyz").status == 503

@@ -65,7 +65,7 @@ extension ProcessTests {
                 // With a read-only token, every write must be rejected as documented, including the requests that stop
                 // nodes.
                 let token = try await cluster.nodes[0].send(.post, "/api/tokens/reader", body: #"{"scopes": ["read"]}"#)
-                    .document(as: NewTokenDocument.self).token
+                    .decodeSuccessBody(as: NewTokenDocument.self).token
                 let readOnlyRun = try await runPython(
                     python,
                     [

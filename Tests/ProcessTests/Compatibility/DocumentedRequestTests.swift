@@ -30,7 +30,7 @@ extension ProcessTests {
                     for (path, body, priority, result) in Self.submissions {
                         let response = try await node.send(.post, path, body: body)
                         #expect(response.status == 202, "\(body): \(response.problem)")
-                        let accepted = try response.document(as: AcceptedDocument.self)
+                        let accepted = try response.decodeSuccessBody(as: AcceptedDocument.self)
                         #expect(accepted.priority == priority)
                         let task = try await other.get("/tasks/\(accepted.id)?wait=20", as: TaskDocument.self)
                         #expect(task.status == "completed", "\(body): \(task.error?.message ?? "")")
@@ -38,7 +38,7 @@ extension ProcessTests {
                     }
                     let delayed = try await node.send(
                         .post, "/tasks", body: #"{"name":"send_email","payload":{},"delay":600}"#
-                    ).document(as: AcceptedDocument.self)
+                    ).decodeSuccessBody(as: AcceptedDocument.self)
                     let pending = try await other.get("/tasks?status=pending&limit=10", as: TaskListDocument.self)
                     #expect(pending.tasks.isEmpty && pending.missing.isEmpty)
                     let scheduled = try await other.get("/tasks?status=scheduled&limit=10", as: TaskListDocument.self)

@@ -34,7 +34,8 @@ extension ProcessTests {
                 #expect(try await worker.task(id).status == "failed")
                 #expect(try cluster.runs().count == 1)
 
-                let again = try await others[1].send(.post, "/api/tasks/\(id)/retry").document(as: TaskDocument.self)
+                let again = try await others[1].send(.post, "/api/tasks/\(id)/retry").decodeSuccessBody(
+                    as: TaskDocument.self)
                 #expect(again.run == 2)
                 try await cluster.waitUntil("the new run has started") { try cluster.runs().count == 2 }
                 let cancelled = try await others[0].send(.delete, "/api/tasks/\(id)")

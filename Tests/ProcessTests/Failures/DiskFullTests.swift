@@ -24,7 +24,7 @@ extension ProcessTests {
             while accepted.count < 2 * Self.megabytes {
                 let response = try await node.send(.post, "/api/tasks", body: Self.largeTask)
                 guard response.status == 202 else { return (accepted, response) }
-                accepted.append(try response.document(as: AcceptedDocument.self).id)
+                accepted.append(try response.decodeSuccessBody(as: AcceptedDocument.self).id)
             }
             throw HarnessError("\(accepted.count) tasks fit on a disk of \(Self.megabytes) MB")
         }
@@ -44,7 +44,7 @@ extension ProcessTests {
                 let (accepted, rejection) = try await submitUntilDiskIsFull(node)
                 reportMeasurement("disk full after \(accepted.count) tasks of half a megabyte")
                 #expect(rejection.status == 507)
-                let problem = try rejection.decoded(as: ProblemDocument.self)
+                let problem = try rejection.decodeBodyIgnoringStatus(as: ProblemDocument.self)
                 #expect(problem.detail.contains("node-1"), "the message names the node: \(problem.detail)")
                 #expect(
                     problem.detail.contains(node.dataDirectory),
@@ -61,7 +61,7 @@ extension ProcessTests {
                 try await cluster.waitUntil("the node accepts tasks again without intervention", within: .seconds(10)) {
                     let response = try await node.send(.post, "/api/tasks", body: #"{"task_type": "echo"}"#)
                     guard response.status == 202 else { return false }
-                    more.append(try response.document(as: AcceptedDocument.self).id)
+                    more.append(try response.decodeSuccessBody(as: AcceptedDocument.self).id)
                     return true
                 }
                 reportMeasurement(
@@ -113,7 +113,7 @@ extension ProcessTests {
                 try await cluster.waitUntil("another node owns the tasks submitted to this node", within: .seconds(60))
                 {
                     let accepted = try await node.send(.post, "/api/tasks", body: Self.largeTask)
-                        .document(as: AcceptedDocument.self)
+                        .decodeSuccessBody(as: AcceptedDocument.self)
                     ids.append(accepted.id)
                     return accepted.node != node.name
                 }
@@ -125,7 +125,7 @@ extension ProcessTests {
                     var isBackup = false
                     for other in cluster.nodes.dropFirst() {
                         let accepted = try await other.send(.post, "/api/tasks", body: Self.largeTask)
-                            .document(as: AcceptedDocument.self)
+                            .decodeSuccessBody(as: AcceptedDocument.self)
                         ids.append(accepted.id)
                         isBackup = isBackup || accepted.durability.holders.contains(node.name)
                     }

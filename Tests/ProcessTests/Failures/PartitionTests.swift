@@ -36,7 +36,7 @@ extension ProcessTests {
                 last =
                     response.map { "\($0.status) \(String(decoding: $0.body.prefix(300), as: UTF8.self))" } ?? "nothing"
                 if let response, response.status == 202 {
-                    accepted.append(try response.document(as: AcceptedDocument.self).id)
+                    accepted.append(try response.decodeSuccessBody(as: AcceptedDocument.self).id)
                 } else if let response, response.status == 503 {
                     print("\(node.name) says: \(response.problem)")
                     let headers = try await Curl.headers(of: node.url + "/api/tasks", posting: Self.task)
@@ -337,7 +337,7 @@ extension ProcessTests {
                         guard let response = await trySubmit(to: node) else { return [] }
                         statuses.append(response.status)
                         if response.status == 202 {
-                            acceptedIDs.append(try response.document(as: AcceptedDocument.self).id)
+                            acceptedIDs.append(try response.decodeSuccessBody(as: AcceptedDocument.self).id)
                         }
                     }
                     return statuses.sorted()

@@ -65,7 +65,7 @@ func exitCode(of process: ProcessIdentity, within timeout: Duration) async throw
         waitpid(process.pid, &status, WNOHANG) == process.pid
     }
     guard hasExited else {
-        process.signal(SIGKILL)
+        process.sendSignal(SIGKILL)
         throw HarnessError("process \(process.pid) has not exited after \(timeout)")
     }
     let signal = status & 0x7F

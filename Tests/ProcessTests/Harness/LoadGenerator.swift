@@ -82,7 +82,7 @@ final class LoadGenerator: Sendable {
                 if (200..<300).contains(response.status) {
                     var ids: [TaskID] = []
                     var rejection = "refused without a reason"
-                    for result in try response.document(as: BatchDocument.self).results {
+                    for result in try response.decodeSuccessBody(as: BatchDocument.self).results {
                         switch result {
                         case .accepted(let id): ids.append(id)
                         case .rejected(let problem):
@@ -113,7 +113,7 @@ final class LoadGenerator: Sendable {
                 // Failed requests are ignored, because polling continues anyway.
                 let task = try? await ClusterClient.send(
                     .get, "/api/tasks/\(id)", to: node.url, timeout: .seconds(5)
-                ).document(as: TaskDocument.self)
+                ).decodeSuccessBody(as: TaskDocument.self)
                 if let task, isFinalStatus(task.status) { recordOutcome(task, source: node.name) }
             }
             try? await Task.sleep(for: .milliseconds(100))

@@ -63,7 +63,9 @@ struct LocalCluster: Sendable {
             try await cluster.awaitHealthy()
             try await body(cluster)
         } catch {
-            for node in started?.nodes ?? [] { print("-- log of \(node.name)\n" + logExcerpt(of: node.log, 30)) }
+            for node in started?.nodes ?? [] {
+                print("-- log of \(node.name)\n" + logExcerpt(of: node.log, lineCount: 30))
+            }
             started?.saveLogs()
             started?.network?.close()
             try await supervisor.tearDown()
@@ -150,7 +152,7 @@ struct LocalCluster: Sendable {
         let log = directory + "/tar.log"
         let tar = try launchDetached("/usr/bin/tar", ["-xzf", archive, "-C", directory], environment: [:], log: log)
         guard try await exitCode(of: tar, within: .seconds(20)) == 0 else {
-            throw HarnessError("\(archive) cannot be unpacked: " + logExcerpt(of: log, 5))
+            throw HarnessError("\(archive) cannot be unpacked: " + logExcerpt(of: log, lineCount: 5))
         }
     }
 
@@ -207,7 +209,7 @@ struct LocalCluster: Sendable {
         let isHealthy = try await pollUntil(within: timeout, every: .milliseconds(20)) {
             for node in selectedNodes {
                 guard node.isAlive else {
-                    throw HarnessError("\(node.name) has exited:\n" + logExcerpt(of: node.log, 10))
+                    throw HarnessError("\(node.name) has exited:\n" + logExcerpt(of: node.log, lineCount: 10))
                 }
                 do {
                     let readiness = try await node.send(.get, "/readyz")

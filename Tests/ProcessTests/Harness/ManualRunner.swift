@@ -56,7 +56,7 @@ struct ManualRunner {
         }
         exports = ""
         var backgroundProcesses: [ProcessIdentity] = []
-        defer { for process in backgroundProcesses { process.signal(SIGTERM) } }
+        defer { for process in backgroundProcesses { process.sendSignal(SIGTERM) } }
         for (index, step) in page.steps.enumerated() where step.command != "echo $?" {
             if step.runsInBackground {
                 backgroundProcesses.append(try launchShell(try substitutingLocalValues(step.command), log: "/beside"))

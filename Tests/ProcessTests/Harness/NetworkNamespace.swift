@@ -38,7 +38,7 @@ struct NetworkNamespace: Hashable, Sendable {
             log: batch + ".log"
         )
         guard try await exitCode(of: process, within: .seconds(10)) == 0 else {
-            throw HarnessError("ip failed:\n" + logExcerpt(of: batch + ".log", 5))
+            throw HarnessError("ip failed:\n" + logExcerpt(of: batch + ".log", lineCount: 5))
         }
     }
 

@@ -21,10 +21,12 @@ struct SmallDisk: Sendable {
             environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"], log: log)
         try supervisor.adopt(holder)
         let isMounted = try await pollUntil(within: .seconds(5), every: .milliseconds(10)) {
-            guard holder.isAlive else { throw HarnessError("cannot create a small disk:\n" + logExcerpt(of: log, 3)) }
+            guard holder.isAlive else {
+                throw HarnessError("cannot create a small disk:\n" + logExcerpt(of: log, lineCount: 3))
+            }
             return try String(contentsOfFile: log, encoding: .utf8).contains("mounted")
         }
-        guard isMounted else { throw HarnessError("cannot create a small disk:\n" + logExcerpt(of: log, 3)) }
+        guard isMounted else { throw HarnessError("cannot create a small disk:\n" + logExcerpt(of: log, lineCount: 3)) }
     }
 
     /// The prefix that runs a command in the disk's mount namespace.

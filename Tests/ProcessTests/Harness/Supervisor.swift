@@ -53,7 +53,7 @@ final class Supervisor: Sendable {
     /// Registers a process to be killed when the test ends.
     func adopt(_ process: ProcessIdentity) throws {
         guard writeLine("process \(process.pid) \(process.startTicks)") else {
-            process.signal(SIGKILL)
+            process.sendSignal(SIGKILL)
             throw HarnessError("the supervisor's pipe is full or closed")
         }
     }

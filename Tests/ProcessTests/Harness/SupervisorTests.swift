@@ -11,7 +11,7 @@ extension ProcessTests {
             let process = try launchDetached(
                 "/bin/sleep", ["600"], environment: ["APUS_HOME": supervisor.directory + "/home"], log: "/dev/null")
             let unrelated = try launchDetached("/bin/sleep", ["600"], environment: [:], log: "/dev/null")
-            defer { unrelated.signal(SIGKILL) }
+            defer { unrelated.sendSignal(SIGKILL) }
             try await supervisor.tearDown()
             #expect(try await process.waitForExit(within: .seconds(5)))
             #expect(unrelated.state == .running)

@@ -123,7 +123,9 @@ final class TestNode: Sendable {
     }
 
     func signal(_ number: Int32) throws {
-        guard try process.signal(number) else { throw HarnessError("\(name) has exited: " + logExcerpt(of: log, 10)) }
+        guard try process.sendSignal(number) else {
+            throw HarnessError("\(name) has exited: " + logExcerpt(of: log, lineCount: 10))
+        }
     }
 
     func kill() async throws {
@@ -172,17 +174,17 @@ final class TestNode: Sendable {
     }
 
     func get<Document: Decodable>(_ path: String, as type: Document.Type) async throws -> Document {
-        try await send(.get, path).document(as: type)
+        try await send(.get, path).decodeSuccessBody(as: type)
     }
 
     func submit(_ type: String, _ payload: String) async throws -> AcceptedDocument {
         let body = #"{"task_type": "\#(type)", "payload": \#(payload)}"#
-        return try await send(.post, "/api/tasks", body: body).document(as: AcceptedDocument.self)
+        return try await send(.post, "/api/tasks", body: body).decodeSuccessBody(as: AcceptedDocument.self)
     }
 
     /// Submits one task, given as a JSON object.
     func submit(json task: String) async throws -> AcceptedDocument {
-        try await send(.post, "/api/tasks", body: task).document(as: AcceptedDocument.self)
+        try await send(.post, "/api/tasks", body: task).decodeSuccessBody(as: AcceptedDocument.self)
     }
 
     /// Submits `count` identical tasks in one batch, and expects all to be accepted.
@@ -193,7 +195,7 @@ final class TestNode: Sendable {
     /// Submits tasks, each given as a JSON object, in one batch, and expects all to be accepted.
     func submit(_ tasks: [String]) async throws -> [TaskID] {
         let body = "[" + tasks.joined(separator: ",") + "]"
-        let batch = try await send(.post, "/api/tasks/batch", body: body).document(as: BatchDocument.self)
+        let batch = try await send(.post, "/api/tasks/batch", body: body).decodeSuccessBody(as: BatchDocument.self)
         #expect(batch.rejected == 0, "\(batch.results.prefix(3))")
         return batch.results.compactMap { if case .accepted(let id) = $0 { id } else { nil } }
     }

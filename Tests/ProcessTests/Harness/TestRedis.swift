@@ -43,13 +43,13 @@ final class TestRedis: Sendable {
             (try? execute("PING")).map { $0 == .text("PONG") } ?? false
         }
         guard isResponding else {
-            throw HarnessError("Redis did not respond: " + logExcerpt(of: directory + "/log", 5))
+            throw HarnessError("Redis did not respond: " + logExcerpt(of: directory + "/log", lineCount: 5))
         }
     }
 
     func kill() async throws {
         guard let process = process.withLock({ $0 }) else { return }
-        process.signal(SIGKILL)
+        process.sendSignal(SIGKILL)
         guard try await process.waitForExit(within: .seconds(5)) else { throw HarnessError("Redis survived SIGKILL") }
     }
 

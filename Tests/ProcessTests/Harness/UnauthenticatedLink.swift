@@ -44,7 +44,7 @@ struct UnauthenticatedLink: ~Copyable {
         parser.limit = Limits.frameBytes
         var bytes = [UInt8](repeating: 0, count: 4096)
         while true {
-            while let envelope = try parser.next() { if envelope.kind == .response { return envelope.frame } }
+            while let envelope = try parser.nextFrame() { if envelope.kind == .response { return envelope.frame } }
             let count = recv(descriptor, &bytes, bytes.count, 0)
             guard count >= 0 else { throw HarnessError("recv: \(String(cString: strerror(errno)))") }
             guard count > 0 else { return nil }

@@ -40,7 +40,7 @@ extension ProcessTests {
                 }
                 let change = try await cluster.nodes[1].send(
                     .post, "/api/dead-letters/purge", body: #"{"error": "refused by host-*.example.com"}"#
-                ).document(as: DeadLetterChangeDocument.self)
+                ).decodeSuccessBody(as: DeadLetterChangeDocument.self)
                 #expect((change.count, change.left) == (4, 0))
                 try await cluster.waitUntil("only that error group is gone") {
                     try await self.deadLetterGroups(at: cluster.nodes[2]).groups.map(\.count) == [30]
@@ -70,7 +70,7 @@ extension ProcessTests {
                     let age = Double((ContinuousClock.now - preview).milliseconds) / 1000
                     let change = try await cluster.nodes[1].send(
                         .post, "/api/dead-letters/\(action)", body: "{\"age\": \(age)}"
-                    ).document(as: DeadLetterChangeDocument.self)
+                    ).decodeSuccessBody(as: DeadLetterChangeDocument.self)
                     #expect((change.count, change.left, change.missing) == (expected, 0, []))
                 }
                 for id in later { #expect(try await cluster.nodes[0].task(id).run == 1) }
@@ -120,7 +120,7 @@ extension ProcessTests {
 
                 func cancel(_ query: String) async throws -> CancelledDocument {
                     let response = try await cluster.nodes[1].send(.delete, "/api/tasks?\(query)")
-                    return try response.document(as: CancelledDocument.self)
+                    return try response.decodeSuccessBody(as: CancelledDocument.self)
                 }
                 for dryRunQuery in ["&dry_run=true", ""] {
                     let document = try await cancel("metadata.customer=7" + dryRunQuery)

@@ -19,7 +19,9 @@ extension ProcessTests {
                         method, path, to: "http://127.0.0.1:\(port)", body: method == .get ? nil : [],
                         timeout: .seconds(30))
                 }
-                #expect(try await sendReadOnly(.get, "/api/tasks/\(task)").document(as: TaskDocument.self).id == task)
+                #expect(
+                    try await sendReadOnly(.get, "/api/tasks/\(task)").decodeSuccessBody(as: TaskDocument.self).id
+                        == task)
                 #expect(try await sendReadOnly(.get, "/").status == 200)
                 let rejected = try await sendReadOnly(.delete, "/api/tasks/\(task)")
                 #expect(rejected.status == 403)

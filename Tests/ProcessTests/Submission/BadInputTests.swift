@@ -39,7 +39,7 @@ extension ProcessTests {
                     let response = try await node.send(testCase.method, testCase.path, body: testCase.body)
                     let label = "\(testCase.method) \(testCase.path) \(truncateText(testCase.body ?? "", to: 60))"
                     #expect(response.status == testCase.status, "\(label)")
-                    let problem = try response.decoded(as: ProblemDocument.self)
+                    let problem = try response.decodeBodyIgnoringStatus(as: ProblemDocument.self)
                     #expect(problem.status == Int(testCase.status), "\(label)")
                     #expect(!problem.title.isEmpty && !problem.detail.isEmpty, "\(label)")
                     if let pointer = testCase.pointer { #expect(problem.errors.first?.pointer == pointer, "\(label)") }

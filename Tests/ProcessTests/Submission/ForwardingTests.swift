@@ -32,7 +32,7 @@ extension ProcessTests {
             try await LocalCluster.run { cluster in
                 let draining = cluster.nodes[1]
                 _ = try await draining.send(.post, "/api/cluster/drain")
-                try await cluster.waitUntil("the node is draining") { await !ClusterClient.isReady(draining.url) }
+                try await cluster.waitUntil("the node is draining") { await !ClusterClient.isNodeReady(draining.url) }
                 let accepted = try await draining.submit("echo", "1")
                 #expect(accepted.node != draining.name)
                 #expect(try await cluster.awaitOutcomes(of: [accepted.id]).first?.status == "completed")
@@ -61,7 +61,7 @@ extension ProcessTests {
                 for node in cluster.nodes.prefix(2) {
                     let response = try await node.send(.post, "/api/tasks/batch", body: body)
                     #expect(response.status == 207)
-                    let batch = try response.document(as: BatchDocument.self)
+                    let batch = try response.decodeSuccessBody(as: BatchDocument.self)
                     #expect(batch.accepted == 6, "\(batch)")
                     var ids: [TaskID] = []
                     for (index, result) in batch.results.enumerated() {
@@ -92,7 +92,7 @@ extension ProcessTests {
                 var owners: [String: Int] = [:]
                 for _ in 0..<6 {
                     let response = try await cluster.nodes[0].send(.post, "/api/tasks", body: body)
-                    owners[try response.document(as: AcceptedDocument.self).node, default: 0] += 1
+                    owners[try response.decodeSuccessBody(as: AcceptedDocument.self).node, default: 0] += 1
                 }
                 #expect(owners == ["node-1": 2, "node-2": 2, "node-3": 2])
                 #expect(try await cluster.nodes[1].send(.post, "/api/tasks", body: body).status == 503)

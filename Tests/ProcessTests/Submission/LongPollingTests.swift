@@ -14,13 +14,13 @@ extension ProcessTests {
                     let done = try await node.send(
                         .post, "/api/tasks?wait=20", body: #"{"task_type": "echo", "payload": [1]}"#)
                     #expect(done.status == 200)
-                    let task = try done.document(as: TaskDocument.self)
+                    let task = try done.decodeSuccessBody(as: TaskDocument.self)
                     #expect(task.status == "completed")
                     #expect(task.result?.text == "[1]")
                     let late = try await node.send(
                         .post, "/api/tasks?wait=0.2", body: #"{"task_type": "sleep", "payload": {"seconds": 2}}"#)
                     #expect(late.status == 202)
-                    let accepted = try late.document(as: AcceptedDocument.self)
+                    let accepted = try late.decodeSuccessBody(as: AcceptedDocument.self)
                     let same = try await cluster.nodes[2].get(
                         "/api/tasks/\(accepted.id)?wait=20", as: TaskDocument.self)
                     #expect(same.status == "completed")

@@ -66,7 +66,7 @@ extension ProcessTests {
                         environment: Binary.environment, log: supervisor.directory + "/log")
                     try supervisor.adopt(python)
                     let code = try await exitCode(of: python, within: .seconds(30))
-                    #expect(code == 0, "\(logExcerpt(of: supervisor.directory + "/log", 5))")
+                    #expect(code == 0, "\(logExcerpt(of: supervisor.directory + "/log", lineCount: 5))")
                     try await supervisor.tearDown()
                     // The same handler also works with a Swift client.
                     let date = Date(timeIntervalSinceReferenceDate: 819_707_297.5)

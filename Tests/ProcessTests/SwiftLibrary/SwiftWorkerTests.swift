@@ -229,10 +229,10 @@ extension ProcessTests {
                         return true
                     }
                     #expect(try await resized?.result().width == 320)
-                    process.signal(SIGTERM)
+                    process.sendSignal(SIGTERM)
                     #expect(try await exitCode(of: process, within: .seconds(20)) == 0)
                 } catch {
-                    print("-- output of the package\n" + logExcerpt(of: directory + "/user.log", 30))
+                    print("-- output of the package\n" + logExcerpt(of: directory + "/user.log", lineCount: 30))
                     try await supervisor.tearDown()
                     throw error
                 }

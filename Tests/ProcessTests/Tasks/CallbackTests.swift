@@ -141,7 +141,7 @@ extension ProcessTests {
                 let schedule = "{\"interval\": 60, \"task\": \(taskJSON("echo", "1", 9))}"
                 #expect(try await node.send(.put, "/api/schedules/s", body: schedule).status == 422)
                 let batch = "[{\"task_type\": \"echo\"}, \(taskJSON("echo", "1", 9))]"
-                let response = try await node.send(.post, "/api/tasks/batch", body: batch).document(
+                let response = try await node.send(.post, "/api/tasks/batch", body: batch).decodeSuccessBody(
                     as: BatchDocument.self)
                 #expect(response.accepted == 1 && response.rejected == 1)
             }

@@ -47,7 +47,7 @@ extension ProcessTests {
 
                 let purge = try await other.send(
                     .post, "/api/dead-letters/purge", body: #"{"task_type": "fail", "queue": "default"}"#
-                ).document(as: DeadLetterChangeDocument.self)
+                ).decodeSuccessBody(as: DeadLetterChangeDocument.self)
                 #expect(purge.count == 20)
                 #expect(purge.left == 0)
                 try await cluster.waitUntil("the purged tasks are gone") {
@@ -70,7 +70,7 @@ extension ProcessTests {
                 let rejected = try await other.send(.patch, "/api/tasks/\(id)", body: #"{"priority": 11}"#)
                 #expect(rejected.status == 422)
                 let changed = try await other.send(.patch, "/api/tasks/\(id)", body: #"{"priority": 9}"#)
-                    .document(as: TaskDocument.self)
+                    .decodeSuccessBody(as: TaskDocument.self)
                 #expect(changed.priority == 9)
 
                 try await owner.kill()

@@ -39,7 +39,7 @@ extension ProcessTests {
         {
             let response = try await node.send(.patch, "/api/queues/\(queue)", body: body)
             #expect(response.status == 200, "\(response.status)")
-            return try response.document(as: QueueSettingsDocument.self)
+            return try response.decodeSuccessBody(as: QueueSettingsDocument.self)
         }
 
         private func depth(_ node: TestNode, _ queue: String) async throws -> [String: Int] {

@@ -10,7 +10,7 @@ extension ProcessTests {
     /// Schedules on real nodes. Each firing creates exactly one task, even if a node crashes.
     @Suite struct Schedules {
         private func putSchedule(_ node: TestNode, _ name: String, _ body: String) async throws -> ScheduleDocument {
-            try await node.send(.put, "/api/schedules/\(name)", body: body).document(as: ScheduleDocument.self)
+            try await node.send(.put, "/api/schedules/\(name)", body: body).decodeSuccessBody(as: ScheduleDocument.self)
         }
 
         private func fetchSchedule(_ node: TestNode, _ name: String) async throws -> ScheduleDocument {

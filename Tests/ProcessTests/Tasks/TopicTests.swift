@@ -25,7 +25,7 @@ extension ProcessTests {
             guard response.status == 202 || response.status == 200 else {
                 throw HarnessError("\(key): \(response.status) \(String(decoding: response.body, as: UTF8.self))")
             }
-            return (try response.document(as: PublishedDocument.self), response.status == 200)
+            return (try response.decodeSuccessBody(as: PublishedDocument.self), response.status == 200)
         }
 
         @Test func messageCreatesOneTaskPerSubscriptionDespiteCrash() async throws {

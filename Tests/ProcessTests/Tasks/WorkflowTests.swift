@@ -9,7 +9,8 @@ extension ProcessTests {
     /// Workflows that are submitted to one node and queried through another.
     @Suite struct Workflows {
         private func submit(_ body: String, at node: TestNode) async throws -> AcceptedWorkflowDocument {
-            try await node.send(.post, "/api/workflows", body: body).document(as: AcceptedWorkflowDocument.self)
+            try await node.send(.post, "/api/workflows", body: body).decodeSuccessBody(
+                as: AcceptedWorkflowDocument.self)
         }
 
         private func awaitFinishedWorkflow(_ id: TaskID, at node: TestNode, _ cluster: LocalCluster) async throws
@@ -18,7 +19,7 @@ extension ProcessTests {
             try await cluster.waitUntil("the workflow has finished") {
                 let response = try await node.send(.get, "/api/workflows/\(id)")
                 guard response.status == 200 else { return false }
-                return try response.document(as: WorkflowDocument.self).finishedAt != nil
+                return try response.decodeSuccessBody(as: WorkflowDocument.self).finishedAt != nil
             }
             return try await node.get("/api/workflows/\(id)", as: WorkflowDocument.self)
         }
@@ -91,11 +92,11 @@ extension ProcessTests {
                     #"{"tasks":[{"ref":"b","task_type":"echo","depends_on":["a"]},"#
                     + #"{"ref":"c","task_type":"gather","depends_on":["b"]}]}"#
                 let first = try await cluster.nodes[1].send(.post, path, body: body)
-                    .document(as: ExtendedWorkflowDocument.self)
+                    .decodeSuccessBody(as: ExtendedWorkflowDocument.self)
                 #expect(first.tasks.map(\.ref) == ["a", "b", "c"])
                 // Repeat the request, as a client would after a lost response.
                 let second = try await cluster.nodes[2].send(.post, path, body: body)
-                    .document(as: ExtendedWorkflowDocument.self)
+                    .decodeSuccessBody(as: ExtendedWorkflowDocument.self)
                 #expect(second == first)
                 let workflow = try await awaitFinishedWorkflow(accepted.id, at: cluster.nodes[2], cluster)
                 #expect(workflow.status == "completed")

@@ -98,7 +98,9 @@ extension ProcessTests {
                 do {
                     try await body(fixture)
                 } catch {
-                    print("-- log of the workers\n" + logExcerpt(of: fixture.supervisor.directory + "/worker.log", 30))
+                    print(
+                        "-- log of the workers\n"
+                            + logExcerpt(of: fixture.supervisor.directory + "/worker.log", lineCount: 30))
                     try await fixture.supervisor.tearDown()
                     throw error
                 }
@@ -118,7 +120,7 @@ extension ProcessTests {
                     return Set(events.map(\.process)).count == 2 && events.count { $0.process == first.pid } > 12
                         && events.last { $0.process == first.pid }?.isEnd == false
                 }
-                first.signal(SIGKILL)
+                first.sendSignal(SIGKILL)
                 let killedAt = Date().timeIntervalSince1970
                 let interrupted = Set(try fixture.events.filter { $0.process == first.pid && !$0.isEnd }.map(\.task))
                     .subtracting(
@@ -246,7 +248,7 @@ extension ProcessTests {
                     let task = try await nodes[2].task(id)
                     return task.progress.map { $0.fraction > 0 && $0.note?.hasPrefix("row ") == true } ?? false
                 }
-                first.signal(SIGKILL)
+                first.sendSignal(SIGKILL)
                 _ = try fixture.startWorker()
                 let task = try #require(try await fixture.cluster.awaitOutcomes(of: [id]).first)
                 #expect(task.status == "completed" && task.progress == nil && task.checkpoint == nil)
@@ -266,7 +268,7 @@ extension ProcessTests {
                 try await fixture.cluster.waitUntil("the worker is running a task") {
                     try fixture.events.count { !$0.isEnd } > 3
                 }
-                worker.signal(SIGTERM)
+                worker.sendSignal(SIGTERM)
                 #expect(try await exitCode(of: worker, within: .seconds(20)) == 0)
                 let events = try fixture.events
                 #expect(events.count(where: \.isEnd) == events.count { !$0.isEnd })

@@ -58,7 +58,7 @@ extension ProcessTests {
             try await cluster.awaitAlert(at: nodes[2], containing: "worker web-3-7f3a has 2 stuck handlers")
             #expect(try await nodes[2].cluster().warnings == [])
 
-            currentWorker.signal(SIGKILL)
+            currentWorker.sendSignal(SIGKILL)
             let killTime = ContinuousClock.now
             try await cluster.waitUntil("the worker is listed as silent") {
                 try await workers(nodes[2]).first { $0.name == "web-3-7f3a" }?.state == "silent"

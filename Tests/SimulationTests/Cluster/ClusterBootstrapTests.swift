@@ -74,8 +74,8 @@ import Testing
             }, "the node's ledger is retired")
         nodes[1].crash(.kill)
         for other in [0, 2] {
-            cluster.world.network.cut(from: 1, to: other)
-            cluster.world.network.cut(from: other, to: 1)
+            cluster.world.network.cutPath(from: 1, to: other)
+            cluster.world.network.cutPath(from: other, to: 1)
         }
         nodes[1].start()
         #expect(cluster.waitUntil(timeout: .seconds(5)) { nodes[1].isUp })
@@ -126,7 +126,7 @@ import Testing
         for wait in [0.1, 1, 5, 60] {
             cluster.world.run(for: .seconds(wait))
             for task in cluster.accepted {
-                cluster.world.nodes[1].call({ await $0.tasks.task(task.id, wait: nil) }) { response in
+                cluster.world.nodes[1].callService({ await $0.tasks.task(task.id, wait: nil) }) { response in
                     if let response { received.all.append(response) }
                 }
             }

@@ -11,7 +11,7 @@ extension ClusterFixture {
         -> Value
     {
         let response = ResponseBox<Value>()
-        world.nodes[node].call(body) { response.value = $0 }
+        world.nodes[node].callService(body) { response.value = $0 }
         world.run(until: { response.value != nil }, atMost: .seconds(20))
         return try #require(response.value)
     }

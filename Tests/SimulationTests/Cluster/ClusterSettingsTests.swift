@@ -13,7 +13,7 @@ import Testing
     private static func change(
         _ cluster: ClusterFixture, at node: Int, _ received: ResponseBox, _ queue: String, _ fields: QueueField...
     ) {
-        cluster.world.nodes[node].call({ await $0.settings.changeSettings(.queue(queue, fields)) }) { outcome in
+        cluster.world.nodes[node].callService({ await $0.settings.changeSettings(.queue(queue, fields)) }) { outcome in
             if let outcome { received.outcomes.append(outcome) }
         }
     }

@@ -49,7 +49,7 @@ final class ClusterFixture: @unchecked Sendable {
 
     func submit(_ count: Int, to node: Int, _ script: HandlerScript = HandlerScript(milliseconds: 20)) {
         let specs = (0..<count).map { _ in TaskSpec(type: SimulatedHandler.taskType, payload: script.payload) }
-        world.nodes[node].call({ await $0.submission.submit(specs) }) { outcomes in
+        world.nodes[node].callService({ await $0.submission.submit(specs) }) { outcomes in
             guard let outcomes else { return self.unknownOutcomeCount += count }
             for outcome in outcomes {
                 if case .accepted(let task) = outcome { self.accepted.append(task) } else { self.rejectedCount += 1 }
@@ -61,7 +61,7 @@ final class ClusterFixture: @unchecked Sendable {
     func statuses(at node: Int) -> [TaskID: TaskStatus] {
         let found = StatusCollector()
         for task in accepted {
-            world.nodes[node].call({ await $0.tasks.task(task.id, wait: nil) }) { response in
+            world.nodes[node].callService({ await $0.tasks.task(task.id, wait: nil) }) { response in
                 if case .found(let snapshot)? = response { found.statuses[task.id] = snapshot.status }
                 // Only finished tasks are archived.
                 if case .archived? = response { found.statuses[task.id] = .completed }
@@ -80,10 +80,10 @@ final class ClusterFixture: @unchecked Sendable {
         let cluster = ClusterFixture(WorldSettings(seed: seed, nodes: 5))
         guard cluster.waitUntilConverged() else { return (0, 0, 0, false) }
         for number in 0..<10 {
-            cluster.world.after(.milliseconds(Int64(number) * 50)) { cluster.submit(10, to: number % 4) }
+            cluster.world.schedule(after: .milliseconds(Int64(number) * 50)) { cluster.submit(10, to: number % 4) }
         }
-        cluster.world.after(.milliseconds(300)) { cluster.world.nodes[4].crash(.kill) }
-        cluster.world.after(.milliseconds(310)) { cluster.world.nodes[0].crash(.kill) }
+        cluster.world.schedule(after: .milliseconds(300)) { cluster.world.nodes[4].crash(.kill) }
+        cluster.world.schedule(after: .milliseconds(310)) { cluster.world.nodes[0].crash(.kill) }
         cluster.world.run(for: .seconds(2))
         cluster.world.nodes[0].start()
         cluster.world.nodes[4].start()

@@ -29,7 +29,7 @@ import Testing
                 type: SimulatedHandler.taskType,
                 payload: HandlerScript(milliseconds: 5, outcome: .failsPermanently).payload)
             let before = cluster.accepted.count
-            nodes[node].call({ [delayed] in await $0.submission.submit([delayed, failing]) }) { outcomes in
+            nodes[node].callService({ [delayed] in await $0.submission.submit([delayed, failing]) }) { outcomes in
                 for case .accepted(let task) in outcomes ?? [] { cluster.accepted.append(task) }
             }
             #expect(cluster.waitUntil(timeout: .seconds(5)) { cluster.accepted.count == before + 2 })
@@ -37,7 +37,9 @@ import Testing
             nodes[node].loseDisk()
             nodes[node].start()
             let isReady = cluster.waitUntil(timeout: .seconds(60)) {
-                nodes[node].call({ await $0.health.notReadyReason() }) { received.reasons.insert(($0 ?? nil) ?? "") }
+                nodes[node].callService({ await $0.health.notReadyReason() }) {
+                    received.reasons.insert(($0 ?? nil) ?? "")
+                }
                 guard cluster.isConverged, let view = view() else { return false }
                 return view.members.allSatisfy { member in
                     view.ledgers.contains { $0.founder == member.replica && $0.primary == member.replica }

@@ -35,8 +35,8 @@ import Testing
 
     private func isolate(_ node: SimulatedNode) {
         for other in nodes.indices where other != node.index {
-            cluster.world.network.cut(from: node.index, to: other)
-            cluster.world.network.cut(from: other, to: node.index)
+            cluster.world.network.cutPath(from: node.index, to: other)
+            cluster.world.network.cutPath(from: other, to: node.index)
         }
     }
 
@@ -59,7 +59,7 @@ import Testing
         cluster.submit(5, to: other.index, HandlerScript(milliseconds: 600_000))
         #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.accepted.count == 5 })
         nodes[1].resume()
-        nodes[1].call {
+        nodes[1].callService {
             await $0.tasks.tasks(matching: TaskQuery())
         } _: { page in
             // The page is nil if the node exited before it could respond.
@@ -110,14 +110,14 @@ import Testing
     @Test func forcedViewDoesNotOverrideAMajority() throws {
         #expect(cluster.waitUntilConverged())
         for other in [0, 2] {
-            cluster.world.network.cut(from: 1, to: other)
-            cluster.world.network.cut(from: other, to: 1)
+            cluster.world.network.cutPath(from: 1, to: other)
+            cluster.world.network.cutPath(from: other, to: 1)
         }
         #expect(cluster.waitUntil(timeout: .seconds(20)) { view(at: nodes[0])?.members.count == 2 })
         cluster.submit(10, to: 0)
         cluster.world.run(for: .seconds(1))
         let received = ResponseBox()
-        nodes[1].call({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[1].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
         #expect(
             cluster.waitUntil(timeout: .seconds(20)) {
                 view(at: nodes[1]).map { $0.number > Limits.minimumForcedLead } ?? false
@@ -140,7 +140,7 @@ import Testing
         }
         cluster.world.run(for: .seconds(10))
         let received = ResponseBox()
-        nodes[1].call({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[1].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(5))
         guard case .rejected(let reason)? = received.outcome else {
             return #expect(Bool(false), "\(String(describing: received.outcome))")
@@ -157,7 +157,7 @@ import Testing
                 cluster.world.run(for: .seconds(20))
                 redis.start(empty: true)
             } else {
-                redis.flush()
+                redis.flushAll()
             }
             let count = cluster.world.runningNodes.count
             cluster.world.addNode(seeds: []).start()

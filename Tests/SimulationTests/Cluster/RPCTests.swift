@@ -17,7 +17,7 @@ import Testing
         _ cluster: ClusterFixture, _ request: @escaping @Sendable (NodeContext) async -> Value
     ) throws -> Value {
         let received = ResponseBox<Value>()
-        cluster.world.nodes[0].call({ service in
+        cluster.world.nodes[0].callService({ service in
             guard let service = service as? NodeService else {
                 preconditionFailure("expected a call that the node serves")
             }

@@ -23,7 +23,7 @@ import Testing
         path.passesDatagrams = true
         for (from, to) in [(0, 1), (1, 0)] {
             world.network.setPath(from: from, to: to, path)
-            world.network.cut(from: from, to: to)
+            world.network.cutPath(from: from, to: to)
         }
         world.network.resetConnections(between: 0, and: 1)
         world.run(for: .seconds(8))

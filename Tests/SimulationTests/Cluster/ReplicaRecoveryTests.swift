@@ -21,7 +21,7 @@ import Testing
             spec.delay = 120_000
             return spec
         }
-        nodes[node].call({ await $0.submission.submit(specs) }) { [cluster] outcomes in
+        nodes[node].callService({ await $0.submission.submit(specs) }) { [cluster] outcomes in
             for case .accepted(let task) in outcomes ?? [] { cluster.accepted.append(task) }
         }
         _ = cluster.waitUntil(timeout: .seconds(5)) { cluster.accepted.count >= count }
@@ -61,14 +61,14 @@ import Testing
         let (_, backup) = try loseTheOnlyListedCopy()
         cluster.world.run(for: .seconds(5))
         let received = ResponseBox()
-        nodes[backup].call({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[backup].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(1))
         #expect(received.isRejected, "\(String(describing: received.outcome))")
-        nodes[backup].call({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
+        nodes[backup].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(12))
         #expect(received.isForced, "\(String(describing: received.outcome))")
         #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: backup).count == 20 })
-        nodes[backup].call({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
+        nodes[backup].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(1))
         #expect(received.isRejected, "\(String(describing: received.outcome))")
     }
@@ -95,7 +95,9 @@ import Testing
         nodes[staleNode].start()
         cluster.world.run(for: .seconds(10))
         let received = ResponseBox()
-        nodes[staleNode].call({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[staleNode].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) {
+            received.outcome = $0
+        }
         cluster.world.run(for: .seconds(12))
         #expect(received.isForced, "\(String(describing: received.outcome))")
         #expect(cluster.statuses(at: staleNode).count == knownTasks)

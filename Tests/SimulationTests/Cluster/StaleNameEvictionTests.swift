@@ -15,7 +15,9 @@ import Testing
     private static func taskTypesByNode(_ cluster: ClusterFixture) -> [[String]] {
         let received = Responses()
         for node in cluster.world.runningNodes {
-            node.call({ service in service.taskTypes.names }) { if let types = $0 { received.types.append(types) } }
+            node.callService({ service in service.taskTypes.names }) {
+                if let types = $0 { received.types.append(types) }
+            }
         }
         cluster.world.run(for: .milliseconds(10))
         return received.types
@@ -24,7 +26,7 @@ import Testing
     private static func serve(_ types: [String], _ cluster: ClusterFixture, at node: Int) throws {
         let worker = try #require(NodeName("worker"))
         let request = LeaseRequest(worker: worker, taskTypes: types)
-        cluster.world.nodes[node].call({ await $0.workers.leaseTasks(request) }) { _ in }
+        cluster.world.nodes[node].callService({ await $0.workers.leaseTasks(request) }) { _ in }
     }
 
     @Test func typeWithoutWorkersOrTasksExpires() throws {
@@ -36,7 +38,7 @@ import Testing
         cluster.world.run(for: .seconds(1))
         var spec = TaskSpec(type: "wanted")
         spec.delay = 3_600_000
-        cluster.world.nodes[1].call({ [spec] in await $0.submission.submit([spec]) }) { _ in }
+        cluster.world.nodes[1].callService({ [spec] in await $0.submission.submit([spec]) }) { _ in }
         cluster.world.run(for: .seconds(50))
         #expect(Self.taskTypesByNode(cluster).allSatisfy { $0.contains("idle") && $0.contains("wanted") })
         cluster.world.run(for: .seconds(30))
@@ -55,7 +57,7 @@ import Testing
         cluster.submit(200, to: 2)
         let received = Responses()
         func flows() -> [NodeName] {
-            cluster.world.nodes[0].call({ await $0.monitoring.liveStats() }) {
+            cluster.world.nodes[0].callService({ await $0.monitoring.liveStats() }) {
                 received.flows = $0?.nodes.values.flatMap(\.stolen).map(\.owner) ?? []
             }
             cluster.world.run(for: .seconds(1))

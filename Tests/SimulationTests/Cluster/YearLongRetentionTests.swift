@@ -64,7 +64,7 @@ import Testing
             var reminder = spec(day)
             reminder.delay = UInt64(YearLongRetentionTests.day.milliseconds * 5)
             let specs = [spec(day), spec(day), spec(day, .failsPermanently), keyed, reminder]
-            node.call({ await $0.submission.submit(specs) }) { [self] outcomes in
+            node.callService({ await $0.submission.submit(specs) }) { [self] outcomes in
                 for outcome in outcomes ?? [] {
                     if case .accepted = outcome { accepted += 1 } else { rejected.append("day \(day): \(outcome)") }
                 }
@@ -72,15 +72,16 @@ import Testing
             let steps = (0..<3).map { index in
                 WorkflowDraft.Step(ref: "step-\(index)", spec: spec(day), parents: index > 0 ? [index - 1] : [])
             }
-            node.call({ await $0.submission.submit(WorkflowDraft(steps: steps)) }) { _ in }
+            node.callService({ await $0.submission.submit(WorkflowDraft(steps: steps)) }) { _ in }
             let request = LeaseRequest(worker: name("worker-\(day)"), taskTypes: ["version-\(day / 7)"])
-            node.call({ await $0.workers.leaseTasks(request) }) { _ in }
+            node.callService({ await $0.workers.leaseTasks(request) }) { _ in }
             if day % 7 == 0 {
                 let draft = ScheduleDraft(
                     name: "report-\(day / 7)", timing: .interval(UInt64(YearLongRetentionTests.day.milliseconds)),
                     task: spec(day))
-                node.call({ await $0.schedules.setSchedule(draft) }) { _ in }
-                node.call({ await $0.settings.changeSettings(.deleteSchedule("report-\(day / 7 - 1)")) }) { _ in }
+                node.callService({ await $0.schedules.setSchedule(draft) }) { _ in }
+                node.callService({ await $0.settings.changeSettings(.deleteSchedule("report-\(day / 7 - 1)")) }) { _ in
+                }
             }
             // Every three weeks, a node is replaced by one with a new name.
             if day % 21 == 20, let oldest = running.first {
@@ -99,7 +100,8 @@ import Testing
         /// Runs without load until all time-limited state has expired: dead letters, names, delays, and the ten minutes
         /// for which workers stay listed.
         func idleUntilStateExpires(after day: Int) {
-            world.runningNodes[0].call({ await $0.settings.changeSettings(.deleteSchedule("report-\(day / 7)")) }) {
+            world.runningNodes[0].callService({ await $0.settings.changeSettings(.deleteSchedule("report-\(day / 7)")) }
+            ) {
                 _ in
             }
             world.run(for: .seconds(620))

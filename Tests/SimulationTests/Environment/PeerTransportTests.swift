@@ -26,8 +26,8 @@ private final class TransportFixture: @unchecked Sendable {
         func received(message: Frame, from peer: NodeID) { events.append("message \(message.tag) from \(peer.name)") }
         func linkUp(_ peer: NodeID, version: UInt16) { events.append("up \(peer.name)") }
         func linkDown(_ peer: NodeID, _ reason: LinkEnd) { events.append("down \(peer.name) \(reason)") }
-        func processGone(_ peer: NodeID) { events.append("gone \(peer.name)") }
-        func peerEvent(_ event: PeerEvent) {}
+        func peerProcessExited(_ peer: NodeID) { events.append("gone \(peer.name)") }
+        func handlePeerEvent(_ event: PeerEvent) {}
     }
 
     let timeline: Timeline
@@ -306,8 +306,8 @@ private final class TransportFixture: @unchecked Sendable {
         let fixture = TransportFixture(2)
         fixture.link(0, 1)
         let results = EventRecorder()
-        fixture.network.cut(from: 0, to: 1)
-        fixture.network.cut(from: 1, to: 0)
+        fixture.network.cutPath(from: 0, to: 1)
+        fixture.network.cutPath(from: 1, to: 0)
         fixture.sendRequest(0, 1, within: .seconds(10), results)
         fixture.run(.seconds(1))
         #expect(results.all == [])
@@ -315,7 +315,7 @@ private final class TransportFixture: @unchecked Sendable {
         fixture.run(.seconds(2))
         // TCP has retransmitted the request.
         #expect(results.all == ["[2, 1]"])
-        fixture.network.cut(from: 0, to: 1)
+        fixture.network.cutPath(from: 0, to: 1)
         fixture.sendRequest(0, 1, within: .seconds(1), results)
         fixture.run(.seconds(2))
         #expect(results.all.last?.hasPrefix("timedOut(sent: true)") == true)
@@ -331,7 +331,7 @@ private final class TransportFixture: @unchecked Sendable {
         for (from, to) in [(0, 1), (1, 0)] {
             let fixture = TransportFixture(2)
             fixture.link(0, 1)
-            fixture.network.cut(from: from, to: to)
+            fixture.network.cutPath(from: from, to: to)
             fixture.run(.seconds(1))
             let results = EventRecorder()
             fixture.sendRequest(0, 1, within: .seconds(1), results)
@@ -339,7 +339,7 @@ private final class TransportFixture: @unchecked Sendable {
             #expect(results.all.first?.hasPrefix("timedOut") == true)
             // New connections cannot be established either.
             let other = TransportFixture(2)
-            other.network.cut(from: from, to: to)
+            other.network.cutPath(from: from, to: to)
             other.link(0, 1)
             other.run(.seconds(3))
             #expect(other.endpoints[0].events == [])
@@ -432,7 +432,7 @@ private final class TransportFixture: @unchecked Sendable {
         let fixture = TransportFixture(2)
         fixture.link(0, 1)
         fixture.link(1, 0)
-        fixture.network.cut(from: 0, to: 1)
+        fixture.network.cutPath(from: 0, to: 1)
         let target = fixture.id(1)
         let results = EventRecorder()
         fixture.withTransport(0) { transport in

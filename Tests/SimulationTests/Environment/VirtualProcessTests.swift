@@ -118,7 +118,7 @@ private actor RecordingActor {
             fixture.run(.milliseconds(10))
             process.pause(kind)
             let before = process.now
-            fixture.timeline.schedule(after: .seconds(1)) { process.deliver(.datagram) { events.add("datagram") } }
+            fixture.timeline.schedule(after: .seconds(1)) { process.deliverInput(.datagram) { events.add("datagram") } }
             fixture.run(.seconds(10))
             #expect(events.all == [])
             #expect((process.now - before < .seconds(1)) == (kind == .asleep))

@@ -88,9 +88,9 @@ private final class RegistryFixture: @unchecked Sendable {
         fixture.withRegistry(0) { $0.register(old, ttl: .seconds(3)) { _ in } }
         fixture.withRegistry(1) { $0.register(new, ttl: .seconds(3)) { _ in } }
         fixture.withRegistry(0) { $0.unregister(NodeID(name: old.name, generation: old.generation)) { _ in } }
-        fixture.withRegistry(0) { $0.members { fixture.record($0.map { $0.members.map(\.generation.rawValue) }) } }
+        fixture.withRegistry(0) { $0.listMembers { fixture.record($0.map { $0.members.map(\.generation.rawValue) }) } }
         fixture.run(.seconds(3))
-        fixture.withRegistry(0) { $0.members { fixture.record($0.map(\.members.count)) } }
+        fixture.withRegistry(0) { $0.listMembers { fixture.record($0.map(\.members.count)) } }
         #expect(fixture.events.all == ["[2]", "0"])
     }
 
@@ -106,12 +106,12 @@ private final class RegistryFixture: @unchecked Sendable {
         fixture.withRegistry(1) { $0.confirmCluster(two) { fixture.record($0.map { $0 == two }) } }
         fixture.run(.seconds(11))
         fixture.withRegistry(0) { $0.claimFounder(one, ttl: .seconds(10)) { fixture.record($0.map { $0.id == two }) } }
-        fixture.withRegistry(0) { $0.clusterID { fixture.record($0.map { $0 == two }) } }
+        fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0.map { $0 == two }) } }
         // Once a cluster is confirmed, registrations of other clusters are omitted.
         let (ours, foreign) = (fixture.member("a", cluster: two), fixture.member("b", cluster: one))
         fixture.withRegistry(0) { $0.register(ours, ttl: .seconds(9)) { _ in } }
         fixture.withRegistry(0) { $0.register(foreign, ttl: .seconds(9)) { _ in } }
-        fixture.withRegistry(1) { $0.members { fixture.record($0.map { "\($0.members.count) \($0.foreign)" }) } }
+        fixture.withRegistry(1) { $0.listMembers { fixture.record($0.map { "\($0.members.count) \($0.foreign)" }) } }
         #expect(fixture.events.all == [String](repeating: "true", count: 6) + ["1 1"])
     }
 
@@ -153,16 +153,16 @@ private final class RegistryFixture: @unchecked Sendable {
             fixture.withRegistry(0) { $0.confirmCluster(id) { _ in } }
             fixture.events.all = []
             fixture.redis.stop()
-            fixture.withRegistry(0) { $0.clusterID { fixture.record($0.map { $0 == id }) } }
+            fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0.map { $0 == id }) } }
             fixture.run(.seconds(1))
             #expect(fixture.events.all.prefix(2) == ["disconnected", "0 disconnected"])
             #expect(fixture.events.all.dropFirst(2).allSatisfy { $0 == "0 unavailable" })
-            fixture.withRegistry(0) { $0.clusterID { fixture.record($0) } }
+            fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0) } }
             #expect(fixture.events.all.last == "unavailable")
             fixture.redis.start(empty: isEmpty)
             fixture.run(.seconds(6))
             #expect(fixture.events.all.last == "0 connected, fresh")
-            fixture.withRegistry(0) { $0.clusterID { fixture.record($0.map { $0 == id }) } }
+            fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0.map { $0 == id }) } }
             #expect(fixture.events.all.last == (isEmpty ? "false" : "true"))
         }
     }
@@ -171,7 +171,7 @@ private final class RegistryFixture: @unchecked Sendable {
         let fixture = RegistryFixture(2)
         fixture.run(.milliseconds(1300))
         fixture.events.all = []
-        fixture.redis.flush()
+        fixture.redis.flushAll()
         fixture.run(.milliseconds(1100))
         #expect(Set(fixture.events.all) == ["0 emptied", "1 emptied"])
         #expect(fixture.events.all.count == 2)
@@ -182,7 +182,7 @@ private final class RegistryFixture: @unchecked Sendable {
         fixture.run(.seconds(1))
         fixture.events.all = []
         fixture.redis.latency = .seconds(5)
-        fixture.withRegistry(0) { $0.clusterID { fixture.record($0) } }
+        fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0) } }
         fixture.run(.milliseconds(1900))
         #expect(fixture.events.all == [])
         fixture.run(.milliseconds(200))
@@ -211,9 +211,9 @@ private final class RegistryFixture: @unchecked Sendable {
         fixture.run(.seconds(1))
         fixture.events.all = []
         fixture.withRegistry(0) { registry in
-            registry.clusterID { fixture.record($0) }
+            registry.fetchClusterID { fixture.record($0) }
             registry.stop()
-            registry.clusterID { fixture.record($0) }
+            registry.fetchClusterID { fixture.record($0) }
         }
         fixture.redis.stop()
         fixture.run(.seconds(5))

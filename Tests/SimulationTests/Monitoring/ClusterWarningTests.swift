@@ -16,7 +16,7 @@ import Testing
         _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) -> Value? {
         let received = ResponseBox<Value>()
-        cluster.world.nodes[node].call(body) { received.value = $0 }
+        cluster.world.nodes[node].callService(body) { received.value = $0 }
         _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
         return received.value
     }
@@ -40,7 +40,7 @@ import Testing
         path.passesDatagrams = true
         for (from, to) in [(0, 1), (1, 0)] {
             world.network.setPath(from: from, to: to, path)
-            world.network.cut(from: from, to: to)
+            world.network.cutPath(from: from, to: to)
         }
         world.network.resetConnections(between: 0, and: 1)
         world.run(for: .seconds(15))
@@ -179,10 +179,10 @@ import Testing
         cluster.world.run(for: .seconds(2))
         #expect(Self.metric("apus_links_missing", cluster, at: 0) == 0)
         for (from, to) in [(0, 1), (1, 0)] {
-            var path = cluster.world.network.path(from: from, to: to)
+            var path = cluster.world.network.pathSettings(from: from, to: to)
             path.passesDatagrams = true
             cluster.world.network.setPath(from: from, to: to, path)
-            cluster.world.network.cut(from: from, to: to)
+            cluster.world.network.cutPath(from: from, to: to)
         }
         cluster.world.run(for: .seconds(30))
         let names = cluster.world.nodes.map(\.name.rawValue)

@@ -36,7 +36,7 @@ import Testing
             path.passesDatagrams = true
             for (from, to) in [(0, 1), (1, 0)] {
                 world.network.setPath(from: from, to: to, path)
-                world.network.cut(from: from, to: to)
+                world.network.cutPath(from: from, to: to)
             }
             world.network.resetConnections(between: 0, and: 1)
             return "allow TCP connections from n1 to"
@@ -44,7 +44,7 @@ import Testing
             world.nodes[0].disk.settings.capacity = world.nodes[0].disk.usedBytes
             var spec = TaskSpec(type: SimulatedHandler.taskType, payload: Array(repeating: 49, count: 100_000))
             spec.delay = 3_600_000
-            world.nodes[0].call({ [spec] in await $0.submission.submit([spec]) }) { _ in }
+            world.nodes[0].callService({ [spec] in await $0.submission.submit([spec]) }) { _ in }
             return "is full, so the node rejects new tasks"
         case .slowDisk:
             world.nodes[0].disk.settings.syncLatency = .milliseconds(400)

@@ -30,7 +30,7 @@ struct SimulationPlanTests {
         #expect(Set(PlanOption.all.map(\.name)).count == PlanOption.all.count)
         for option in PlanOption.all {
             for seed in 0..<50 as Range<UInt64> {
-                #expect(option.range.contains(option.draw(seed: seed)), "\(option.name)")
+                #expect(option.range.contains(option.drawValue(seed: seed)), "\(option.name)")
             }
         }
     }

@@ -25,7 +25,7 @@ import Testing
         _ cluster: ClusterFixture, about id: TaskID, _ request: @escaping @Sendable (NodeService) async -> Value
     ) throws -> (response: Value, isCommitted: Bool) {
         let received = ResponseBox<Value>()
-        cluster.world.nodes[0].call({ service in
+        cluster.world.nodes[0].callService({ service in
             guard let service = service as? NodeService else {
                 preconditionFailure("expected a call that the node serves")
             }
@@ -72,7 +72,7 @@ import Testing
         cluster.world.run(for: .seconds(2))
         let id = try #require(cluster.accepted.first).id
         let (outcome, isCommitted) = try Self.call(cluster, about: id) {
-            await $0.result { try await $0.tasks.applyChange(.retry, to: id) }
+            await $0.captureResult { try await $0.tasks.applyChange(.retry, to: id) }
         }
         guard case .success(.applied(let task?)) = outcome else {
             Issue.record("\(outcome)")

@@ -143,7 +143,7 @@ import Testing
             let received = ResponseBox<[LeasedTask]>()
             let worker = try #require(NodeName("waiting"))
             let request = LeaseRequest(worker: worker, taskTypes: ["t"], wait: .seconds(20))
-            cluster.world.nodes[0].call({ await $0.workers.leaseTasks(request) }) { response in
+            cluster.world.nodes[0].callService({ await $0.workers.leaseTasks(request) }) { response in
                 if case .tasks(let tasks, _)? = response { received.value = tasks }
             }
             cluster.world.run(for: .seconds(2))
@@ -163,7 +163,7 @@ import Testing
         let outcomes = try cluster.call(at: 1) { await $0.submission.submit([TaskSpec(type: "t")]) }
         guard case .accepted(let task)? = outcomes.first,
             case .success(let diagnosis) = try cluster.call(
-                at: 2, { await $0.result { try await $0.tasks.diagnosis(of: task.id) } })
+                at: 2, { await $0.captureResult { try await $0.tasks.diagnosis(of: task.id) } })
         else {
             Issue.record("expected a diagnosis")
             return

@@ -14,7 +14,7 @@ import Testing
         _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) -> Value? {
         let received = ResponseBox<Value>()
-        cluster.world.nodes[node].call(body) { received.value = $0 }
+        cluster.world.nodes[node].callService(body) { received.value = $0 }
         _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
         return received.value
     }
@@ -75,7 +75,7 @@ import Testing
         let first = ids[0]
         guard
             case .success(let diagnosis)? = Self.call(
-                cluster, at: 2, { await $0.result { try await $0.tasks.diagnosis(of: first) } })
+                cluster, at: 2, { await $0.captureResult { try await $0.tasks.diagnosis(of: first) } })
         else {
             Issue.record("expected a diagnosis")
             return
@@ -98,8 +98,8 @@ import Testing
         // A partitioned node that misses the change must have stopped using the old settings when the change is
         // acknowledged.
         for other in 0..<2 {
-            cluster.world.network.cut(from: 2, to: other)
-            cluster.world.network.cut(from: other, to: 2)
+            cluster.world.network.cutPath(from: 2, to: other)
+            cluster.world.network.cutPath(from: other, to: 2)
         }
         #expect(Self.isPaused(cluster, at: 2, "mail-0") == true)
         try Self.changeQueueSettings(cluster, at: 0, "mail-0", .isPaused(false))
@@ -196,7 +196,7 @@ import Testing
         for _ in 0..<10 {
             let received = ResponseBox<(TaskID, Instant)>()
             let world = cluster.world
-            world.nodes[node].call({
+            world.nodes[node].callService({
                 await $0.submission.submit([
                     TaskSpec(
                         type: SimulatedHandler.taskType, payload: HandlerScript(milliseconds: 100).payload,

@@ -14,7 +14,7 @@ import Testing
         _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) -> Value? {
         let received = ResponseBox<Value>()
-        cluster.world.nodes[node].call(body) { received.value = $0 }
+        cluster.world.nodes[node].callService(body) { received.value = $0 }
         _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
         return received.value
     }

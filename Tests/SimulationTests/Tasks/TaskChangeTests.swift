@@ -13,7 +13,7 @@ import Testing
         _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) -> Value? {
         let received = ResponseBox<Value>()
-        cluster.world.nodes[node].call(body) { received.value = $0 }
+        cluster.world.nodes[node].callService(body) { received.value = $0 }
         _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
         return received.value
     }
@@ -44,7 +44,7 @@ import Testing
         #expect(none?.tasks == [])
         guard
             case .success(.applied(let snapshot?))? = Self.call(
-                cluster, at: 2, { await $0.result { try await $0.tasks.applyChange(.retry, to: id) } })
+                cluster, at: 2, { await $0.captureResult { try await $0.tasks.applyChange(.retry, to: id) } })
         else {
             Issue.record("the task was not retried")
             return
@@ -54,7 +54,7 @@ import Testing
         cluster.world.run(for: .seconds(1))
         guard
             case .success(let diagnosis)? = Self.call(
-                cluster, at: 1, { await $0.result { try await $0.tasks.diagnosis(of: id) } })
+                cluster, at: 1, { await $0.captureResult { try await $0.tasks.diagnosis(of: id) } })
         else {
             Issue.record("expected a diagnosis")
             return
@@ -105,7 +105,7 @@ import Testing
         }
         guard
             case .success(let diagnosis)? = Self.call(
-                cluster, at: 1, { await $0.result { try await $0.tasks.diagnosis(of: task.id) } })
+                cluster, at: 1, { await $0.captureResult { try await $0.tasks.diagnosis(of: task.id) } })
         else {
             Issue.record("expected a diagnosis")
             return
@@ -113,7 +113,9 @@ import Testing
         #expect(diagnosis.explanation.reason == .notDue)
         #expect(diagnosis.explanation.until != nil)
         let changed = Self.call(cluster, at: 2) {
-            await $0.result { try await $0.tasks.applyChange(.change(priority: .critical, delay: 0), to: task.id) }
+            await $0.captureResult {
+                try await $0.tasks.applyChange(.change(priority: .critical, delay: 0), to: task.id)
+            }
         }
         guard case .success(.applied(let snapshot?))? = changed else {
             Issue.record("the task was not changed")
@@ -123,7 +125,7 @@ import Testing
         #expect(cluster.waitUntil(timeout: .seconds(5)) { cluster.world.observations.runs.count == 1 })
         cluster.world.run(for: .seconds(1))
         let late = Self.call(cluster, at: 2) {
-            await $0.result { try await $0.tasks.applyChange(.change(priority: .low, delay: nil), to: task.id) }
+            await $0.captureResult { try await $0.tasks.applyChange(.change(priority: .low, delay: nil), to: task.id) }
         }
         guard case .success(.rejected(.ended, _))? = late else {
             Issue.record("\(String(describing: late))")
@@ -138,7 +140,9 @@ import Testing
         cluster.world.run(for: .seconds(10))
         let page = Self.call(cluster, at: 1) { await $0.tasks.tasks(matching: TaskQuery(statuses: [.failed])) }
         #expect(page?.tasks.count == 3)
-        let received = Self.call(cluster, at: 2) { await $0.result { try await $0.tasks.applyChange(.retry, to: id) } }
+        let received = Self.call(cluster, at: 2) {
+            await $0.captureResult { try await $0.tasks.applyChange(.retry, to: id) }
+        }
         guard case .success(.applied(let snapshot?))? = received else {
             Issue.record("\(String(describing: received))")
             return

@@ -56,7 +56,7 @@ struct Campaign {
         progress.clear()
         let (summary, failures) = state.withLock { ($0.summary, $0.failures) }
         for (request, report) in failures { shrinkAndPrintFailure(request, report) }
-        print(summary.text(realSeconds: Date().timeIntervalSince(began)))
+        print(summary.formatReport(realSeconds: Date().timeIntervalSince(began)))
         return failures.isEmpty
     }
 

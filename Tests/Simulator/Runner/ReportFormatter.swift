@@ -46,7 +46,7 @@ enum ReportFormatter {
     }
 
     /// Formats the counts as lines of three columns, sorted by name.
-    static func columns(_ counts: [String: Int]) -> [String] {
+    static func formatCountColumns(_ counts: [String: Int]) -> [String] {
         let cells = counts.sorted { $0.key < $1.key }.map { pad("\($0.key) \($0.value)", 32) }
         return stride(from: 0, to: cells.count, by: 3).map { "  " + cells[$0..<min($0 + 3, cells.count)].joined() }
     }

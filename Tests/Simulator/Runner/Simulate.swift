@@ -110,13 +110,15 @@ struct Simulate: ParsableCommand {
     }
 
     private func findBug(_ bug: String, withModelSeeds seeds: [UInt64]) throws {
-        ModelRun.plant(bug)
+        ModelRun.plantBug(bug)
         for seed in seeds {
             InvariantChecks.onViolation = { message in
                 ReportFormatter.printAndFlush("\(bug): seed \(seed): \(Invariant.assertionFailed.rawValue): \(message)")
                 _exit(0)
             }
-            if let failure = ModelRun.failure(seed: seed) { return print("\(bug): \(failure.prefix { $0 != "\n" })") }
+            if let failure = ModelRun.runAndDescribeFailure(seed: seed) {
+                return print("\(bug): \(failure.prefix { $0 != "\n" })")
+            }
         }
         print("\(bug): NOT FOUND")
         throw ExitCode(1)
@@ -132,7 +134,7 @@ struct Simulate: ParsableCommand {
                 ReportFormatter.printAndFlush("again:  scripts/simulate --model --seed \(seed)")
                 _exit(1)
             }
-            guard let failure = ModelRun.failure(seed: seed) else { continue }
+            guard let failure = ModelRun.runAndDescribeFailure(seed: seed) else { continue }
             print(failure)
             failures += 1
         }

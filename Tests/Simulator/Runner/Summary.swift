@@ -39,7 +39,7 @@ struct Summary: Sendable {
         if report.elapsed > slowest.seconds { slowest = (report.elapsed, report.seed) }
     }
 
-    func text(realSeconds: Double) -> String {
+    func formatReport(realSeconds: Double) -> String {
         var lines = [
             "\(runs) runs, \(ReportFormatter.formatNumber(seconds / 3600)) cluster-hours, \(ReportFormatter.formatNumber(nodeSeconds / 3600)) node-hours, "
                 + "\(ReportFormatter.formatWithSeparators(events)) events in \(ReportFormatter.formatNumber(realSeconds)) s "
@@ -51,11 +51,11 @@ struct Summary: Sendable {
         lines.append(
             "faults: \(all), of which \(weakenedFaults) were weakened because they would have destroyed the last replica"
         )
-        lines += ReportFormatter.columns(faults)
+        lines += ReportFormatter.formatCountColumns(faults)
         lines.append("events:")
-        lines += ReportFormatter.columns(counts)
+        lines += ReportFormatter.formatCountColumns(counts)
         lines.append("attempts repeated although they had not failed, by cause:")
-        lines += duplicates.isEmpty ? ["  none"] : ReportFormatter.columns(duplicates)
+        lines += duplicates.isEmpty ? ["  none"] : ReportFormatter.formatCountColumns(duplicates)
         if !recoverySeconds.isEmpty {
             let sorted = recoverySeconds.sorted()
             lines.append(

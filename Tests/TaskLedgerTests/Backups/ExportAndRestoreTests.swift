@@ -22,7 +22,7 @@ import Testing
         var position: BackupPosition? = .start
         while let after = position {
             let request = ExportRequest(
-                ledger: Sample.ledger, view: 2, after: after, upTo: .after(newest), newest: newest)
+                ledger: Sample.ledger, view: 2, after: after, upTo: .afterTask(newest), newest: newest)
             let exported = harness.owner.export(request, request: 98, at: harness.now, timestamp: Sample.timestamp)
             parts.append(try #require(exported).entries)
             position = exported?.stoppedAt
@@ -135,7 +135,7 @@ import Testing
     @Test func restoredTasksWithAnOrderingKeyKeepTheirOrder() {
         let harness = makeHarness()
         var behind = makeTask(2) { $0.orderingKey = "a" }
-        behind.block()
+        behind.blockOnOrderingKey()
         restore([.task(behind), .task(makeTask(3) { $0.orderingKey = "a" })], into: harness)
         #expect([2, 3].map { harness.status(Sample.task($0)) } == [.pending, .blocked])
     }
@@ -159,7 +159,7 @@ import Testing
         let harness = OwnerHarness()
         #expect(restore([.task(makeTask(2))], into: harness) == .retryLater)
         let tail = [LedgerEntry(position: Sample.position(1, 9), event: .restored(makeTask(2)))]
-        harness.owner.adopt(tail, into: Sample.ledger, at: harness.now, effects: &harness.effects)
+        harness.owner.adoptDivergedEntries(tail, into: Sample.ledger, at: harness.now, effects: &harness.effects)
         #expect(harness.status(Sample.task(2)) == nil)
     }
 }

@@ -38,9 +38,9 @@ import Testing
     @Test func uuidKeysAreStoredCompactly() {
         #expect(MemoryLayout<KeyTable.Cell>.stride == 64)
         let uuid = KeyName(key: "0123abcd-0000-4000-8000-00000000000f")
-        #expect(KeyBindings.cost(of: PackedKeyName(uuid)) < 100)
+        #expect(KeyBindings.estimatedBytes(of: PackedKeyName(uuid)) < 100)
         let long = KeyName(key: String(repeating: "k", count: 255), orderingKey: String(repeating: "o", count: 255))
-        #expect(KeyBindings.cost(of: PackedKeyName(long)) > 600)
+        #expect(KeyBindings.estimatedBytes(of: PackedKeyName(long)) > 600)
     }
 
     /// Binds, rebinds and prunes keys at random, and compares the result with a dictionary.
@@ -59,12 +59,12 @@ import Testing
             let new = Self.makeBinding(name, UInt64(step), until: now + Int64.random(in: 1...60_000, using: &random))
             keys.bind(new, at: nil)
             if oracle[name].map({ $0.expiresAt < new.expiresAt }) ?? true { oracle[name] = new }
-            keys.prune(at: Sample.instant(now) + Limits.expiredKeyRetention, upTo: .max)
+            keys.removeExpired(at: Sample.instant(now) + Limits.expiredKeyRetention, upTo: .max)
             oracle = oracle.filter { $0.value.expiresAt >= Sample.instant(now) }
         }
         #expect(keys.count == oracle.count && oracle.count > 100)
         for (name, binding) in oracle { #expect(keys[name] == binding) }
-        #expect(keys.cost == oracle.keys.reduce(0) { $0 + KeyBindings.cost(of: PackedKeyName($1)) })
+        #expect(keys.cost == oracle.keys.reduce(0) { $0 + KeyBindings.estimatedBytes(of: PackedKeyName($1)) })
         var scanned: [KeyBinding] = []
         for shard in 0...UInt8.max {
             var name: KeyName?
@@ -77,7 +77,7 @@ import Testing
             } while name != nil
         }
         #expect(scanned.count == oracle.count && Set(scanned) == Set(oracle.values))
-        keys.prune(at: .distantFuture, upTo: .max)
+        keys.removeExpired(at: .distantFuture, upTo: .max)
         #expect(keys.count == 0 && keys.cost == 0)
     }
 

@@ -85,8 +85,8 @@ import Testing
         var copy = LedgerCopy(id: Sample.ledger, last: Sample.position(1, 2))
         copy.apply(entries[2])
         for number in [2, 1] as [UInt64] { copy.insert(try #require(primary.state[Sample.task(number)])) }
-        #expect(primary.state.lane(of: "o") == [1, 2, 3].map { Sample.task($0) })
-        #expect(copy.state.lane(of: "o") == primary.state.lane(of: "o"))
+        #expect(primary.state.taskIDs(withOrderingKey: "o") == [1, 2, 3].map { Sample.task($0) })
+        #expect(copy.state.taskIDs(withOrderingKey: "o") == primary.state.taskIDs(withOrderingKey: "o"))
         for number in 1...3 as ClosedRange<UInt64> {
             copy.repairLaneOrder(of: Sample.task(number))
             #expect(copy.state[Sample.task(number)]?.status == primary.state[Sample.task(number)]?.status)

@@ -118,7 +118,7 @@ import Testing
             expiresAt: Sample.instant(9))
         source.append(.keysBound([binding]))
         for number in 1...20_000 { source.append(.duplicateDiscarded(Sample.task(UInt64(number)))) }
-        _ = source.takeUnwritten()
+        _ = source.takeUnwrittenEntries()
         source.markDurable(upTo: .max)
         _ = source.takeCommitted()
         source.addLearner(Sample.replica("b"))
@@ -127,7 +127,7 @@ import Testing
         for _ in 0..<10 {
             var effects: [ReplicationEffect] = []
             var parts = Int.max
-            source.flush(isLinked: { _ in true }, parts: &parts, into: &effects)
+            source.replicateNewEntries(isLinked: { _ in true }, parts: &parts, into: &effects)
             for effect in effects {
                 let reply: ReplicaReply
                 let epochOfReply: UInt32

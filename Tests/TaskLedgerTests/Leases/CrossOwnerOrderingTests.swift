@@ -44,7 +44,7 @@ import Testing
         }
 
         private func currentOffers(_ owner: Int, _ limit: Int) -> Offers {
-            let items = owners[owner].peek(limit)
+            let items = owners[owner].peekItems(limit: limit)
             return Offers(
                 tasks: items.map {
                     Offer(
@@ -102,8 +102,8 @@ import Testing
 
         private mutating func takeSelectedTask(_ selection: OfferBook.Selection, _ owner: Int) -> ReadyQueue.Item? {
             let choice = owners[owner].makeFilter(of: ["t"])
-            if let item = owners[owner].peek(64).first(where: { selection.preferredTasks.contains($0.id) }),
-                owners[owner].take(item, choice)
+            if let item = owners[owner].peekItems(limit: 64).first(where: { selection.preferredTasks.contains($0.id) }),
+                owners[owner].takeOutOfOrder(item, for: choice)
             {
                 return item
             }

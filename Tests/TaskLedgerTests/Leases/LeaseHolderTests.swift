@@ -18,7 +18,7 @@ import Testing
         holder.receive(assignments, timestamp: Sample.timestamp, into: &effects)
     }
     mutating func stopAttempt(_ assignment: Assignment) {
-        holder.stop(assignment.attempt, timestamp: Sample.timestamp, into: &effects)
+        holder.stopAttempt(assignment.attempt, timestamp: Sample.timestamp, into: &effects)
     }
     mutating func finishAttempt(_ assignment: Assignment, _ outcome: AttemptOutcome = .completed([])) {
         holder.handleAttemptEnd(assignment.attempt, outcome, timestamp: Sample.timestamp, into: &effects)

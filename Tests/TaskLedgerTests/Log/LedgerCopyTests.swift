@@ -229,10 +229,10 @@ import Testing
     @Test func tailIsSplitAtTheFrameSizeAndCanBeResumed() {
         let entries = (1...6).map { Sample.entry(1, $0, payload: Bound.offer.bytes / 4) }
         let replica = Self.makeReplica(entries)
-        let first = replica.tail(after: 0)
+        let first = replica.uncommittedEntries(after: 0)
         #expect(!first.isWhole)
         #expect(first.entries.reduce(0) { $0 + $1.event.cost } <= Bound.offer.bytes)
-        let remainder = replica.tail(after: first.entries.last?.position.sequence ?? 0)
+        let remainder = replica.uncommittedEntries(after: first.entries.last?.position.sequence ?? 0)
         #expect(remainder.isWhole)
         #expect(first.entries + remainder.entries == entries)
     }
@@ -243,7 +243,7 @@ import Testing
             Sample.appendRequest(
                 2, after: Sample.position(2, 10), (11...16).map { Sample.entry(2, $0, payload: Bound.offer.bytes / 4) })
         )
-        let tail = replica.tail(after: 0)
+        let tail = replica.uncommittedEntries(after: 0)
         #expect(!tail.isWhole)
         #expect(tail.entries.reduce(0) { $0 + $1.event.cost } <= Bound.offer.bytes)
     }

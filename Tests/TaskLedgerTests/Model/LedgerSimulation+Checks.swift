@@ -12,7 +12,7 @@ extension LedgerSimulation {
     /// primary.
     func observeCommits(_ node: Int) {
         for ledger in nodes[node].owner.ownedLedgers {
-            guard let copy = nodes[node].owner.copy(of: ledger),
+            guard let copy = nodes[node].owner.ledgerCopy(of: ledger),
                 let committed = nodes[node].owner.committedSequence(of: ledger),
                 let term = nodes[node].owner.term(of: ledger)
             else { continue }
@@ -95,7 +95,8 @@ extension LedgerSimulation {
             }
         }
         for ledger in authority.view.ledgers {
-            guard let primary = index(of: ledger.primary.name), let copy = nodes[primary].owner.copy(of: ledger.id)
+            guard let primary = index(of: ledger.primary.name),
+                let copy = nodes[primary].owner.ledgerCopy(of: ledger.id)
             else {
                 return "no node serves \(ledger.id)"
             }

@@ -45,7 +45,7 @@ extension LedgerSimulation {
 
     /// Writes the owner's new records to the journal, and notifies the owner once they are durable.
     func flushJournal(_ node: Int) {
-        let records = nodes[node].owner.takeUnwritten()
+        let records = nodes[node].owner.takeUnwrittenJournalRecords()
         write(records, at: node)
         let marks = nodes[node].owner.awaitingDurability
         guard !marks.isEmpty, marks != nodes[node].lastDurabilityMarks else { return }
@@ -126,7 +126,9 @@ extension LedgerSimulation {
             if ledger.replicas.contains(nodes[node].replica) {
                 nodes[node].offers.remove(id)
             } else {
-                send(.offer(OfferRequest(ledger: id, tail: replica.tail(after: 0).entries)), from: node, to: primary)
+                send(
+                    .offer(OfferRequest(ledger: id, tail: replica.uncommittedEntries(after: 0).entries)), from: node,
+                    to: primary)
             }
         }
     }
@@ -155,7 +157,8 @@ extension LedgerSimulation {
                 specs, request: lastRequest, at: now, microseconds: UInt64(now.nanoseconds / 1000))
             oracle.requests[lastRequest] = ids
             for id in ids {
-                oracle.ledgerOf[id] = nodes[node].owner.task(id).flatMap { _ in nodes[node].owner.ledger(of: id) }
+                oracle.ledgerOf[id] = nodes[node].owner.task(id).flatMap { _ in nodes[node].owner.ledger(containing: id)
+                }
             }
             log("\(nodes[node].name) takes \(ids)")
         } catch {
@@ -257,7 +260,7 @@ extension LedgerSimulation {
                 continue
             }
             var records: [JournalRecord] = []
-            nodes[node].replicas[id]?.seal(ledger.term, into: &records)
+            nodes[node].replicas[id]?.sealTerm(ledger.term, into: &records)
             write(records, at: node)
             let isListed = ledger.replicas.contains(nodes[node].replica)
             if !isListed, !nodes[node].offers.contains(id),
@@ -279,7 +282,7 @@ extension LedgerSimulation {
         nodes[node].owner.startReadyTasks(at: now, timestamp: timestamp, into: &nodes[node].effects)
         repeat {
             flushJournal(node)
-            nodes[node].owner.flush(isLinked: linked.contains, into: &nodes[node].effects)
+            nodes[node].owner.flushToReplicas(isLinked: linked.contains, into: &nodes[node].effects)
             observeCommits(node)
             nodes[node].owner.applyCommittedActions(into: &nodes[node].effects)
             observeCommits(node)
@@ -327,7 +330,7 @@ extension LedgerSimulation {
             send(.grant(assignments, request: lastRequest), from: node, to: other)
         case .stop(let attempt, let executor):
             if executor == nodes[node].id {
-                updateLeaseHolder(node) { [timestamp] in $0.stop(attempt, timestamp: timestamp, into: &$1) }
+                updateLeaseHolder(node) { [timestamp] in $0.stopAttempt(attempt, timestamp: timestamp, into: &$1) }
             } else if let other = index(of: executor.name), nodes[other].id == executor {
                 send(.stop(attempt), from: node, to: other)
             }
@@ -450,7 +453,7 @@ extension LedgerSimulation {
         case .settled(let attempts):
             nodes[node].holder.removeSettledReports(attempts)
         case .stop(let attempt):
-            updateLeaseHolder(node) { [timestamp] in $0.stop(attempt, timestamp: timestamp, into: &$1) }
+            updateLeaseHolder(node) { [timestamp] in $0.stopAttempt(attempt, timestamp: timestamp, into: &$1) }
         case .verifyLeases(let attempts):
             let verification = nodes[node].holder.verifyHeldAttempts(attempts)
             send(.leasesVerified(verification.held, missing: verification.missing), from: node, to: from)
@@ -460,7 +463,7 @@ extension LedgerSimulation {
             guard nodes[node].owner.term(of: request.ledger) != nil else { break }
             lastRequest += 1
             nodes[node].adoptions[lastRequest] = { [self] in send(.offered(request.ledger), from: node, to: from) }
-            nodes[node].owner.adopt(
+            nodes[node].owner.adoptDivergedEntries(
                 request.tail, into: request.ledger, request: lastRequest, at: now,
                 effects: &nodes[node].effects)
         case .offered(let ledger):
@@ -483,7 +486,7 @@ extension LedgerSimulation {
             // the primary of a deleted ledger, could use it in place of a backup replica that has moved on.
             if let view = nodes[node].view {
                 let term = view.ledger(ledger)?.term ?? (ledger.rawValue < view.nextLedger ? Term(1 << 62) : Term(0))
-                replica.seal(term, into: &records)
+                replica.sealTerm(term, into: &records)
             }
             reply = handle(&replica, &records)
             // The replica now matches the primary, which relies on it, so it must not be offered and dropped.

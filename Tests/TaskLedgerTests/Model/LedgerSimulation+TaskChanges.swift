@@ -6,7 +6,7 @@ import ApusPrimitives
 extension LedgerSimulation {
     /// Retries a random task of the node, or changes its priority or delay.
     func changeRandomTask(_ node: Int) {
-        let ids = nodes[node].owner.ownedLedgers.flatMap { nodes[node].owner.copy(of: $0)?.state.sortedIDs ?? [] }
+        let ids = nodes[node].owner.ownedLedgers.flatMap { nodes[node].owner.ledgerCopy(of: $0)?.state.sortedIDs ?? [] }
         guard let id = ids.randomElement(using: &random) else { return }
         let changes: [TaskChange] = [
             .retry, .change(priority: Priority(Int.random(in: 1...10, using: &random)), delay: nil),

@@ -71,7 +71,7 @@ final class SimulatedNode {
     }
 
     /// Returns this node's copy of a ledger, whether the node is its primary or another replica.
-    func copy(of ledger: LedgerID) -> LedgerCopy? { owner.copy(of: ledger) ?? replicas[ledger]?.copy }
+    func copy(of ledger: LedgerID) -> LedgerCopy? { owner.ledgerCopy(of: ledger) ?? replicas[ledger]?.copy }
 }
 
 /// A message between simulated nodes.

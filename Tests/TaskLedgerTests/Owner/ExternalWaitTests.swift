@@ -30,7 +30,7 @@ import Testing
     }
 
     private func submitSignal(_ number: UInt64, for time: UInt64? = nil) throws -> TaskID {
-        let spec = TaskSpec.signal("paid", awaitedFor: time)
+        let spec = TaskSpec.signalTaskSpec(named: "paid", awaitedFor: time)
         return try node.owner.submit(
             [spec], ids: [Sample.task(number)], isResend: [false], home: Sample.ledger, request: 1, at: node.now)[0]
             .task

@@ -95,7 +95,7 @@ final class OwnerHarness {
     }
     func commitPendingEntries() { owner.applyCommitsWithInstantSync(into: &effects) }
     func adopt(_ tail: [LedgerEntry]) {
-        owner.adopt(tail, into: Sample.ledger, at: now, effects: &effects)
+        owner.adoptDivergedEntries(tail, into: Sample.ledger, at: now, effects: &effects)
     }
 
     func cancel(_ id: TaskID) -> CancelDecision {
@@ -120,14 +120,14 @@ final class OwnerHarness {
     /// Offers entries that only another replica has, and returns whether they were adopted and committed.
     func adoptAndCommit(_ tail: [LedgerEntry]) -> Bool {
         effects = []
-        owner.adopt(tail, into: Sample.ledger, request: 4, at: now, effects: &effects)
+        owner.adoptDivergedEntries(tail, into: Sample.ledger, request: 4, at: now, effects: &effects)
         owner.applyCommitsWithInstantSync(into: &effects)
         return effects.contains { if case .accepted(request: 4) = $0 { true } else { false } }
     }
 
     // These wrappers exist because `#require` copies the receiver of a call, and `TaskOwner` is noncopyable.
     func task(_ id: TaskID) -> TaskRecord? { owner.task(id) }
-    func copy(of ledger: LedgerID) -> LedgerCopy? { owner.copy(of: ledger) }
+    func copy(of ledger: LedgerID) -> LedgerCopy? { owner.ledgerCopy(of: ledger) }
     func workflowRecords(_ root: TaskID) -> [TaskRecord]? { owner.workflowRecords(root) }
     func statistics(of queue: String, at now: Instant) -> QueueStatistics? { owner.statistics(of: queue, at: now) }
     var nextTimerDeadline: Instant? { owner.nextTimerDeadline }
@@ -337,7 +337,7 @@ final class OwnerHarness {
             #expect(start.isIsolated == isIsolated)
             let record = try #require(harness.task(id))
             let lease = try #require(record.lease)
-            harness.owner.interrupt(record, lease, isBlamed: true, in: 0, timestamp: Sample.timestamp)
+            harness.owner.interruptAttempt(record, lease, isBlamed: true, in: 0, timestamp: Sample.timestamp)
         }
         #expect(harness.status(id) == .failed)
         #expect(harness.owner.task(id)?.failure?.type == "poison")

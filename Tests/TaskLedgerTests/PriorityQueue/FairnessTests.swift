@@ -162,7 +162,7 @@ import Testing
         #expect(queue.head == old)
         queue.remove(behind[1])
         queue.remove(old)
-        #expect(queue.oldest(of: "default") == Sample.instant(2))
+        #expect(queue.oldestEnqueueTime(inQueue: "default") == Sample.instant(2))
         #expect(Self.popOrder(&queue, { "\($0.priority.rawValue)\($0.fairnessKey) " }) == "2 1a 1b 1b 1b ")
         #expect(queue.count == 0)
     }
@@ -293,14 +293,14 @@ import Testing
         }
         let small = makeSpec(100)
         harness.owner.setQueueRules(["a": QueueRules(maxBytes: 3 * small.cost)])
-        #expect(harness.owner.countWithinQueueLimits(Array(repeating: small, count: 5)) == 3)
+        #expect(harness.owner.prefixLengthWithinQueueLimits(of: Array(repeating: small, count: 5)) == 3)
         let ids = try harness.submit(small, Self.makeSpec("b"), small)
-        #expect(harness.owner.bytes(of: "a") == 2 * small.cost)
+        #expect(harness.owner.unfinishedTaskBytes(inQueue: "a") == 2 * small.cost)
         #expect(throws: OwnerRejection.queueFull("a", capacity: 0)) { try harness.submit(makeSpec(101)) }
         _ = try harness.submit(small)
         #expect(throws: OwnerRejection.queueFull("a", capacity: 0)) { try harness.submit(makeSpec(0)) }
         for id in ids { _ = harness.cancel(id) }
-        #expect(harness.owner.bytes(of: "a") == small.cost)
+        #expect(harness.owner.unfinishedTaskBytes(inQueue: "a") == small.cost)
 
         // An empty queue accepts one task that exceeds the byte limit. Otherwise the client could never submit that
         // task.
@@ -310,9 +310,9 @@ import Testing
         _ = try other.submit(makeSpec(1000))
         #expect(throws: OwnerRejection.queueFull("a", capacity: 0)) { try other.submit(makeSpec(0)) }
         other.owner.setQueueRules(["a": QueueRules(maxBytes: 0)])
-        #expect(other.owner.countWithinQueueLimits([small]) == 0)
+        #expect(other.owner.prefixLengthWithinQueueLimits(of: [small]) == 0)
         other.owner.setQueueRules([:])
-        #expect(other.owner.countWithinQueueLimits([small]) == 1)
+        #expect(other.owner.prefixLengthWithinQueueLimits(of: [small]) == 1)
         #expect(other.owner.firstInvariantViolation() == nil)
     }
 

@@ -75,18 +75,18 @@ import Testing
             waiting.removeAll { $0 == expected || $0.queue == "b" }
         }
         queue.setBlocked(false, "b")
-        #expect(queue.peek(1000).count == queue.count)
+        #expect(queue.peekItems(limit: 1000).count == queue.count)
     }
 
     @Test func takingATaskOutOfOrderUsesItsKeysTurn() {
         var queue = Self.makeQueue(
             (1...4).map { Self.makeItem($0, "x", key: "a") } + (5...8).map { Self.makeItem($0, "x", key: "b") })
         let filter = queue.makeFilter(of: ["x"])
-        let isTaken = (1...2).map { _ in queue.take(Self.makeItem(2, "x", key: "a"), filter) }
+        let isTaken = (1...2).map { _ in queue.takeOutOfOrder(Self.makeItem(2, "x", key: "a"), for: filter) }
         #expect(isTaken == [true, false])
         #expect(Self.popItems(3, of: ["x"], &queue).map(\.fairnessKey) == ["b", "a", "b"])
         queue.setBlocked(true, "default")
-        let isBlockedTaken = queue.take(Self.makeItem(8, "x", key: "b"), filter)
+        let isBlockedTaken = queue.takeOutOfOrder(Self.makeItem(8, "x", key: "b"), for: filter)
         #expect(!isBlockedTaken)
     }
 

@@ -93,7 +93,7 @@ import Testing
         }
         let total = Double(granted.values.reduce(0, +))
         let expected = Double(rate) / 1000 * 60
-        #expect(total <= expected + Double(Limits.burst(of: rate)))
+        #expect(total <= expected + Double(Limits.burstSize(forRate: rate)))
         #expect(total >= expected * 0.95 - 1, "\(total) of \(expected)")
         let shares = granted.values.sorted()
         if let least = shares.first, let most = shares.last, expected > 100 {
@@ -106,7 +106,7 @@ import Testing
         #expect(harness.requestCredits("a", wanted: 5).isEmpty)
         #expect(harness.advanceAndServeWaiters(after: 100).map(\.credits) == [1])
         harness.now += .seconds(60)
-        #expect(harness.requestCredits("a", wanted: 50).map(\.credits) == [Limits.burst(of: 10_000)])
+        #expect(harness.requestCredits("a", wanted: 50).map(\.credits) == [Limits.burstSize(forRate: 10_000)])
     }
 
     @Test func unusedCreditsAreGrantedAgain() {

@@ -11,8 +11,8 @@ import Testing
         var limits = QueueLimits()
         limits.rules = ["q": QueueRules(hasRate: true), "free": QueueRules()]
         #expect(limits.invalidateCredits() == ["q"])
-        #expect(limits.makeRequest(2, of: "q", at: now)?.number == 1)
-        #expect(limits.makeRequest(2, of: "q", at: now) == nil, "the request waits for the response")
+        #expect(limits.makeCreditRequest(count: 2, forQueue: "q", at: now)?.number == 1)
+        #expect(limits.makeCreditRequest(count: 2, forQueue: "q", at: now) == nil, "the request waits for the response")
         return limits
     }
 
@@ -21,7 +21,7 @@ import Testing
         _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
         #expect([limits.useCredit("q"), limits.useCredit("q")] == [false, true])
         limits.updateStarvation("q", hasReady: true)
-        #expect(limits.shortage(of: "q") == .rate)
+        #expect(limits.creditShortage(ofQueue: "q") == .rate)
     }
 
     @Test func expiredCreditsAreReturnedAsUnused() {
@@ -29,7 +29,7 @@ import Testing
         _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
         #expect(limits.expireCredits(at: now) == [])
         #expect(limits.expireCredits(at: now + Limits.creditLifetime) == ["q"])
-        #expect(limits.makeRequest(0, of: "q", at: now + Limits.creditLifetime)?.unused == 2)
+        #expect(limits.makeCreditRequest(count: 0, forQueue: "q", at: now + Limits.creditLifetime)?.unused == 2)
     }
 
     @Test func grantForARequestFromAnEarlierViewIsIgnored() {

@@ -41,7 +41,7 @@ import Testing
 
     mutating func flushPrimary(_ isLinked: (NodeName) -> Bool = { _ in true }) {
         var parts = 1
-        primary.flush(isLinked: isLinked, parts: &parts, into: &effects)
+        primary.replicateNewEntries(isLinked: isLinked, parts: &parts, into: &effects)
     }
 
     private mutating func deliverReply(
@@ -254,10 +254,10 @@ import Testing
         primary.handleLinkDown(Self.b.name, at: .zero)
         effects = []
         let deadline = Instant.zero + Limits.replicaTimeout
-        primary.checkFollowers(at: deadline, isLinked: { _ in false }, into: &effects)
+        primary.checkFollowerTimeouts(at: deadline, isLinked: { _ in false }, into: &effects)
         #expect(effects.count == 1, "only the request is repeated: \(effects)")
         effects = []
-        primary.checkFollowers(at: deadline + .nanoseconds(1), isLinked: { _ in false }, into: &effects)
+        primary.checkFollowerTimeouts(at: deadline + .nanoseconds(1), isLinked: { _ in false }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
         #expect(effects.contains { if case .promotionFailed(_, _, Self.b, view: 2) = $0 { true } else { false } })
         appendEntries()
@@ -274,10 +274,10 @@ import Testing
         effects = []
         let late = Instant.zero + Limits.replicaTimeout + .nanoseconds(1)
         for now in [.zero, late, late] {
-            primary.checkFollowers(at: now, isLinked: { _ in true }, into: &effects)
+            primary.checkFollowerTimeouts(at: now, isLinked: { _ in true }, into: &effects)
             #expect(effects.isEmpty, "\(effects)")
         }
-        primary.checkFollowers(at: late, isLinked: { _ in true }, into: &effects)
+        primary.checkFollowerTimeouts(at: late, isLinked: { _ in true }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
     }
 
@@ -363,11 +363,11 @@ extension LedgerPrimaryTests {
         }
         #expect(unreachableReportCount(inView: 2) == 1)
         primary.install(viewNumber: 3, backups: [Self.a])
-        primary.checkFollowers(at: .zero, isLinked: { _ in true }, into: &effects)
+        primary.checkFollowerTimeouts(at: .zero, isLinked: { _ in true }, into: &effects)
         #expect(unreachableReportCount(inView: 3) == 1)
         effects = []
         _ = exchangeMessages(with: [Self.a.name])
-        primary.checkFollowers(at: .zero, isLinked: { _ in true }, into: &effects)
+        primary.checkFollowerTimeouts(at: .zero, isLinked: { _ in true }, into: &effects)
         #expect(unreachableReportCount(inView: 3) == 0, "the replica has caught up")
     }
 }

@@ -51,7 +51,7 @@ import Testing
         let harness = OwnerHarness()
         for _ in 0..<2 {
             for tail in Self.adoptionBatches(of: Self.makeCopyWithMixedTasks(), tasks: perStep) {
-                harness.owner.adopt(
+                harness.owner.adoptDivergedEntries(
                     tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
                 harness.commitPendingEntries()
             }
@@ -80,22 +80,23 @@ import Testing
         let first = OwnerHarness()
         first.install(view: 2, shards: KeyedSubmissionTests.allShards)
         for tail in tails {
-            first.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: first.now, effects: &first.effects)
+            first.owner.adoptDivergedEntries(
+                tail, into: Sample.ledger, from: Self.origin, at: first.now, effects: &first.effects)
         }
         #expect(first.owner.unfinishedCount == 40)
         let keys = try #require(first.copy(of: Sample.ledger)).state.keys
         for record in copy.state.tasks {
-            let shard = OrphanedCopy.shard(of: record.id, record.spec)
+            let shard = OrphanedCopy.adoptingShard(for: record.id, spec: record.spec)
             let second = OwnerHarness()
             second.install(view: 2, shards: KeyedSubmissionTests.allShards)
             let moved = keys.allBindings(of: shard).filter { $0.name != record.spec.keyName }
-            second.owner.adopt(
+            second.owner.adoptDivergedEntries(
                 [LedgerEntry(position: copy.last, event: .keysBound(moved))]
                     + tails.flatMap(\.self).filter { $0.event.task == record.id },
                 into: Sample.ledger, from: Self.origin, at: second.now, effects: &second.effects)
             #expect(second.owner.unfinishedCount == 0, "\(record.id) is adopted twice")
             // The ledger that adopted the task is lost too, so the task must be adopted again.
-            second.owner.adopt(
+            second.owner.adoptDivergedEntries(
                 tails.flatMap(\.self).filter { $0.event.task == record.id }, into: Sample.ledger,
                 from: (Sample.ledger, Sample.timestamp), at: second.now, effects: &second.effects)
             #expect(second.owner.unfinishedCount == 1, "\(record.id) is lost")
@@ -116,7 +117,7 @@ import Testing
         )
         let tail = [evicted, missed].map { LedgerEntry(position: Sample.position(1, 9), event: acceptedEvent($0)) }
         func offerTail(to harness: OwnerHarness) {
-            harness.owner.adopt(
+            harness.owner.adoptDivergedEntries(
                 tail, into: Sample.ledger, from: (Sample.ledger, Sample.timestamp), at: harness.now,
                 effects: &harness.effects)
         }
@@ -139,7 +140,7 @@ import Testing
         let keys = try #require(last).state.keys
         var bare = LedgerCopy(id: Sample.ledger, last: Sample.position(20_001, 50), highestTerm: Term(20_001))
         for shard in KeyedSubmissionTests.allShards {
-            bare.bind(keys.allBindings(of: shard))
+            bare.bindKeys(keys.allBindings(of: shard))
         }
         bare.recordEvictions(upTo: later)
         harness.install(view: 20_002, term: 20_002, copy: bare)
@@ -200,8 +201,8 @@ import Testing
         for (number, key) in [(1, "a"), (2, "b"), (3, "c")] as [(UInt64, String)] {
             _ = copy.append(.accepted(Sample.acceptance(number, Self.keyedSpec(key))), in: Term(1))
         }
-        let firing = TaskSpec(type: "t").task(
-            of: Firing(schedule: "nightly", version: 3, time: Timestamp(milliseconds: 1000)), delay: 0)
+        let firing = TaskSpec(type: "t").makeSpec(
+            forFiring: Firing(schedule: "nightly", version: 3, time: Timestamp(milliseconds: 1000)), delay: 0)
         _ = copy.append(.accepted(Sample.acceptance(5, firing)), in: Term(1))
         _ = copy.append(.acceptedTogether(Self.makeWorkflow(10, key: "d")), in: Term(1))
         let token = FencingToken(run: 1, term: Term(1), attempt: 1)
@@ -227,7 +228,8 @@ import Testing
             timestamp: Sample.timestamp,
             into: &harness.effects)
         for tail in Self.adoptionBatches(of: copy, tasks: 100) {
-            harness.owner.adopt(tail, into: ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+            harness.owner.adoptDivergedEntries(
+                tail, into: ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         }
         #expect(
             harness.status(Sample.task(25)) == .pending && harness.status(Sample.task(5)) == nil,
@@ -256,7 +258,7 @@ import Testing
         let acceptance = Acceptance(id: Sample.task(2), spec: Self.keyedSpec("a"), at: harness.now)
         _ = copy.append(.accepted(acceptance), in: Term(1))
         for tail in Self.adoptionBatches(of: copy, tasks: 100) {
-            harness.owner.adopt(
+            harness.owner.adoptDivergedEntries(
                 tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         }
         #expect(harness.status(Sample.task(2)) == .pending)
@@ -278,7 +280,7 @@ import Testing
         }
         let harness = OwnerHarness()
         for tail in Self.adoptionBatches(of: copy, tasks: 9) {
-            harness.owner.adopt(
+            harness.owner.adoptDivergedEntries(
                 tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         }
         let task = harness.owner.task(Sample.task(1))
@@ -313,7 +315,8 @@ import Testing
         #expect(items[0].events.reduce(0) { $0 + $1.cost } < Limits.frameBytes * 3 / 4)
         let harness = OwnerHarness()
         let tail = items[0].events.map { LedgerEntry(position: copy.last, event: $0) }
-        harness.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+        harness.owner.adoptDivergedEntries(
+            tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         #expect(harness.status(Sample.task(11)) == .pending)
         #expect((12..<130 as Range<UInt64>).allSatisfy { harness.status(Sample.task($0))?.isFinal == true })
         #expect(harness.status(Sample.task(12)) == .completed)
@@ -339,7 +342,7 @@ import Testing
         _ = copy.append(.workflowEnded(Sample.task(20), .completed, nil, at: Sample.timestamp), in: Term(1))
         let harness = OwnerHarness()
         for tail in Self.adoptionBatches(of: copy, tasks: 2) {
-            harness.owner.adopt(
+            harness.owner.adoptDivergedEntries(
                 tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         }
         #expect([10, 11, 12].map { harness.status(Sample.task($0)) } == [.blocked, .completed, .pending])
@@ -358,7 +361,7 @@ import Testing
         let tails = Self.adoptionBatches(of: copy, tasks: 1)
         #expect(tails.count == 1, "the callback delivery moves with its task")
         for tail in tails {
-            harness.owner.adopt(
+            harness.owner.adoptDivergedEntries(
                 tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
         }
         let starts = (WebhookTests.runTurn(harness) + WebhookTests.runTurn(harness)).map(\.attempt.id)

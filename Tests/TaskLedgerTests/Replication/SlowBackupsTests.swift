@@ -22,20 +22,20 @@ import Testing
             slow.recordResponse(
                 name, after: .milliseconds(latency), roundTripAllowance: .milliseconds(roundTripMilliseconds), at: now)
         }
-        #expect(slow.contains(name, at: now) == isSlow)
-        #expect(!slow.contains(name, at: now + Limits.slowBackupCooldown))
+        #expect(slow.isMarkedSlow(name, at: now) == isSlow)
+        #expect(!slow.isMarkedSlow(name, at: now + Limits.slowBackupCooldown))
     }
 
     @Test func backupsAreNotMarkedSlowWhileTheLocalDiskIsSlow() {
         var slow = SlowBackups()
-        slow.checkLocalDisk(durable: 7, isWaiting: true, at: .zero)
-        slow.checkLocalDisk(
+        slow.suspendIfLocalDiskIsSlow(durable: 7, isWaiting: true, at: .zero)
+        slow.suspendIfLocalDiskIsSlow(
             durable: 7, isWaiting: true, at: Instant.zero + Limits.slowResponseThreshold + .milliseconds(1))
         func isSlowAfterSlowResponses(at now: Instant) -> Bool {
             for _ in 0..<Limits.slowResponseCount {
                 slow.recordResponse(name, after: .seconds(1), roundTripAllowance: .zero, at: now)
             }
-            return slow.contains(name, at: now)
+            return slow.isMarkedSlow(name, at: now)
         }
         #expect(!isSlowAfterSlowResponses(at: Instant.zero + .seconds(5)))
         #expect(isSlowAfterSlowResponses(at: Instant.zero + .seconds(20)))

@@ -4,7 +4,9 @@ import ApusPrimitives
 
 /// Test access to an owner's internal state.
 extension TaskOwner {
-    func committedSequence(of ledger: LedgerID) -> UInt64? { index(of: ledger).map { ledgers[$0].primary.committed } }
+    func committedSequence(of ledger: LedgerID) -> UInt64? {
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.committed }
+    }
 
     /// Describes the first piece of work that remains in an owner that should be idle. Returns nil if none remains.
     func firstPendingWork(copies: Int) -> String? {
@@ -38,7 +40,7 @@ extension LedgerPrimary {
 
 extension LedgerPrimary {
     mutating func commitWithInstantSync() -> [Action] {
-        _ = takeUnwritten()
+        _ = takeUnwrittenEntries()
         markDurable(upTo: copy.last.sequence)
         return takeCommitted()
     }
@@ -46,7 +48,7 @@ extension LedgerPrimary {
 
 extension TaskOwner {
     mutating func applyCommitsWithInstantSync(into effects: inout [OwnerEffect]) {
-        _ = takeUnwritten()
+        _ = takeUnwrittenJournalRecords()
         markDurable(awaitingDurability)
         applyCommittedActions(into: &effects)
     }
@@ -65,6 +67,6 @@ extension Replica {
 
     mutating func seal(_ term: Term) {
         var records: [JournalRecord] = []
-        seal(term, into: &records)
+        sealTerm(term, into: &records)
     }
 }

@@ -85,32 +85,33 @@ struct DetachedResultTests {
     /// its inherited entries first.
     @Test func holderIsReleasedOnlyByACommittedChange() throws {
         let (harness, id) = try Self.makeHarnessWithCompletedTask()
-        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed)
+        #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.firstHolder) == .needed)
         harness.owner.updateResultHolders(id, to: [Self.secondHolder, Self.thirdHolder])
-        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed)
+        #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.firstHolder) == .needed)
         harness.owner.updateResultHolders(id, to: [Self.thirdHolder])
         harness.commitPendingEntries()
-        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .obsolete)
-        #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .needed)
+        #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.firstHolder) == .obsolete)
+        #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.thirdHolder) == .needed)
         #expect(
-            harness.owner.resultNeed(of: ResultID(task: Sample.task(99), token: id.token), by: Self.firstHolder)
+            harness.owner.resultRetentionDecision(
+                for: ResultID(task: Sample.task(99), token: id.token), heldBy: Self.firstHolder)
                 == .unknown)
 
         let deposed = harness.stepDown()
         let copy = try #require(deposed)
         harness.install(view: 2, term: 2, copy: copy)
         #expect(
-            harness.owner.resultNeed(of: id, by: Self.firstHolder) == .needed,
+            harness.owner.resultRetentionDecision(for: id, heldBy: Self.firstHolder) == .needed,
             "the inherited entries are not committed yet"
         )
         harness.commitPendingEntries()
-        #expect(harness.owner.resultNeed(of: id, by: Self.firstHolder) == .obsolete)
+        #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.firstHolder) == .obsolete)
 
         harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
         #expect(harness.owner.task(id.task) == nil)
-        #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .needed)
+        #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.thirdHolder) == .needed)
         harness.commitPendingEntries()
-        #expect(harness.owner.resultNeed(of: id, by: Self.thirdHolder) == .obsolete)
+        #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.thirdHolder) == .obsolete)
         #expect(harness.owner.resultFiles.unsettled.isEmpty)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
@@ -122,7 +123,7 @@ struct DetachedResultTests {
             late, .completed(.detached(Self.makeDetachedResult([Self.thirdHolder]))), from: Sample.thief)
         #expect(harness.owner.inspector.detachedResults.first?.result == Self.makeDetachedResult())
         let record = try #require(harness.task(id.task))
-        #expect(record.resultNeed(of: late.token, by: Self.thirdHolder, isSettled: true) == .obsolete)
+        #expect(record.resultRetentionNeed(of: late.token, by: Self.thirdHolder, isSettled: true) == .obsolete)
     }
 
     /// Tests the owner's response when a holder checks whether its result file is still needed.
@@ -146,7 +147,7 @@ struct DetachedResultTests {
             (waiting, earlier, Self.firstHolder, true, .obsolete),
         ]
         for (number, row) in rows.enumerated() {
-            #expect(row.0.resultNeed(of: row.1, by: row.2, isSettled: row.isSettled) == row.4, "row \(number)")
+            #expect(row.0.resultRetentionNeed(of: row.1, by: row.2, isSettled: row.isSettled) == row.4, "row \(number)")
         }
     }
 }

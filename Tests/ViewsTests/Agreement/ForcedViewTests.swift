@@ -26,11 +26,11 @@ import Testing
             (observations(alive: "a", Self.goneNode("b"), observedNode(member("c", generation: 2, disk: 1))), false),
         ]
         for (index, (observed, mayForce)) in cases.enumerated() {
-            #expect(ViewPlanner.mayForce(after: Self.view, observed) == mayForce, "case \(index)")
+            #expect(ViewPlanner.mayForceView(after: Self.view, observed) == mayForce, "case \(index)")
         }
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a")])
         #expect(
-            !ViewPlanner.mayForce(after: two, observations(alive: "a", Self.goneNode("b"))),
+            !ViewPlanner.mayForceView(after: two, observations(alive: "a", Self.goneNode("b"))),
             "two voters follow different rules")
     }
 
@@ -54,7 +54,7 @@ import Testing
         #expect(forced.losses.allSatisfy { $0.view == forced.number })
         #expect(forced.memberSummary == "a" && forced.shards.allSatisfy { [LedgerID(1), LedgerID(4)].contains($0) })
         try forced.validate(after: Self.view)
-        #expect(ViewPlanner.next(after: forced, observed) == nil)
+        #expect(ViewPlanner.nextView(after: forced, observed) == nil)
     }
 
     /// A new ledger may restart a task that a lost ledger had started, and the new attempt must have the greater
@@ -62,7 +62,7 @@ import Testing
     @Test func ledgerCreatedAfterRecoveryStartsAtTheViewNumberAsItsTerm() throws {
         var view = try #require(ViewPlanner.recoveryView(after: Self.view, observations(alive: "a"), salt: 0))
         for _ in 0..<3 where !view.ledgers.contains(where: { $0.founder == member("c").replica }) {
-            view = try #require(ViewPlanner.next(after: view, observations(alive: "ac")))
+            view = try #require(ViewPlanner.nextView(after: view, observations(alive: "ac")))
         }
         let new = try #require(view.ledgers.first { $0.founder == member("c").replica })
         #expect(new.term == Term(view.number))
@@ -122,39 +122,40 @@ import Testing
 
     @Test func provenExitsAreRecordedWithoutTriggeringAnotherView() throws {
         let observed = observations(alive: "ab", Self.goneNode("c"))
-        let next = try #require(ViewPlanner.next(after: Self.view, observed))
+        let next = try #require(ViewPlanner.nextView(after: Self.view, observed))
         #expect(next.exits == [member("c").id])
         try next.validate(after: Self.view)
-        #expect(ViewPlanner.next(after: next, observed) == nil)
+        #expect(ViewPlanner.nextView(after: next, observed) == nil)
         let unproven = observations(alive: "ab", Self.goneNode("c", proven: false))
-        #expect(try #require(ViewPlanner.next(after: Self.view, unproven)).exits.isEmpty)
-        #expect(ViewPlanner.next(after: next, unproven) == nil, "the recorded exit is kept")
+        #expect(try #require(ViewPlanner.nextView(after: Self.view, unproven)).exits.isEmpty)
+        #expect(ViewPlanner.nextView(after: next, unproven) == nil, "the recorded exit is kept")
         // The exit of another generation proves nothing about the listed member.
         var other = observedNode(member("c", generation: 2), .gone)
         other.isExitProven = true
         let later = Observations(nodes: [observedNode(member("a")), observedNode(member("b")), other])
-        #expect(try #require(ViewPlanner.next(after: Self.view, later)).exits.isEmpty)
+        #expect(try #require(ViewPlanner.nextView(after: Self.view, later)).exits.isEmpty)
     }
 
     @Test func twoVoterViewKeepsItsTieMarkerUntilTheMarkerIsLost() throws {
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a"), ledger(2, "b")])
         var observed = observations(alive: "ab")
-        #expect(ViewPlanner.next(after: two, observed) == nil)
+        #expect(ViewPlanner.nextView(after: two, observed) == nil)
         observed.tieMarker = 7
-        let marked = try #require(ViewPlanner.next(after: two, observed))
+        let marked = try #require(ViewPlanner.nextView(after: two, observed))
         #expect(marked.tieMarker == 7)
         observed.tieMarker = 8
-        #expect(ViewPlanner.next(after: marked, observed) == nil, "the existing marker is sufficient")
+        #expect(ViewPlanner.nextView(after: marked, observed) == nil, "the existing marker is sufficient")
         observed.isTieMarkerLost = true
-        #expect(try #require(ViewPlanner.next(after: marked, observed)).tieMarker == 8)
+        #expect(try #require(ViewPlanner.nextView(after: marked, observed)).tieMarker == 8)
         observed.tieMarker = nil
-        let bare = try #require(ViewPlanner.next(after: marked, observed))
+        let bare = try #require(ViewPlanner.nextView(after: marked, observed))
         #expect(bare.tieMarker == nil)
-        #expect(ViewPlanner.next(after: bare, observed) == nil)
+        #expect(ViewPlanner.nextView(after: bare, observed) == nil)
         observed = observations(alive: "abc")
         observed.tieMarker = 8
         #expect(
-            try #require(ViewPlanner.next(after: marked, observed)).tieMarker == nil, "three voters need no tiebreaker")
+            try #require(ViewPlanner.nextView(after: marked, observed)).tieMarker == nil,
+            "three voters need no tiebreaker")
         for view in [marked, bare] { try view.validate() }
     }
 

@@ -179,15 +179,15 @@ extension SimulatedCluster {
     private func desiredView(of index: Int, after view: View, _ observed: Observations) -> View? {
         guard nodes[index].machine?.isConfirmed == true, view.member(nodes[index].id) != nil, timing.allowsLocalProof
         else {
-            return ViewPlanner.next(after: view, observed)
+            return ViewPlanner.nextView(after: view, observed)
         }
         let living = view.voters.count { voter in
             observed.nodes.contains { $0.id.name == voter.name && $0.condition == .alive }
         }
         let forcesWithoutProof =
             flaw == .mutation(.forceWithoutProof) && view.voters.count > 2 && living < view.majority
-        guard forcesWithoutProof || ViewPlanner.mayForce(after: view, observed) else {
-            return ViewPlanner.next(after: view, observed)
+        guard forcesWithoutProof || ViewPlanner.mayForceView(after: view, observed) else {
+            return ViewPlanner.nextView(after: view, observed)
         }
         return ViewPlanner.forcedView(after: view, observed, salt: nodes[index].salt)
     }
@@ -296,7 +296,7 @@ extension SimulatedCluster {
         }
         let hasPendingChange = living.contains { index in
             newest.voters.contains(nodes[index].voter)
-                && ViewPlanner.next(after: newest, accurateObservations(for: index)) != nil
+                && ViewPlanner.nextView(after: newest, accurateObservations(for: index)) != nil
         }
         if unsettled == nil, !hasPendingChange { return true }
         if now - healedAt > .seconds(20), !oracle.isRecovered { try runOperatorRecovery(newest) }

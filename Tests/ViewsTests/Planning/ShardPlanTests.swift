@@ -19,23 +19,25 @@ import Testing
     private func shippedReport(_ view: View, from ledger: UInt32, of number: UInt64? = nil) -> ShippedShards {
         ShippedShards(
             ledger: LedgerID(ledger), view: number ?? view.number, term: view.ledger(LedgerID(ledger))?.term ?? .first,
-            moves: view.moves(from: LedgerID(ledger)))
+            moves: view.shardMoves(from: LedgerID(ledger)))
     }
 
     @Test func crashPlansShardMovesWithoutApplyingThem() throws {
         let next = try #require(
-            ViewPlanner.next(after: Self.threeNodeView, observations(alive: "bc", observedNode(member("a"), .gone))))
+            ViewPlanner.nextView(after: Self.threeNodeView, observations(alive: "bc", observedNode(member("a"), .gone)))
+        )
         #expect(next.shards == Self.threeNodeView.shards)
         #expect(next.moves.allSatisfy { next.shards[Int($0.shard.rawValue)] == LedgerID(1) })
         #expect(next.moves.count == Self.threeNodeView.shards.count { $0 == LedgerID(1) })
         #expect(abs((movesByTarget(next)[LedgerID(2)] ?? 0) - (movesByTarget(next)[LedgerID(3)] ?? 0)) <= 2)
         try next.validate(after: Self.threeNodeView)
-        #expect(ViewPlanner.next(after: next, observations(alive: "bc")) == nil, "the plan is unchanged")
+        #expect(ViewPlanner.nextView(after: next, observations(alive: "bc")) == nil, "the plan is unchanged")
     }
 
     @Test func shardsMoveOnlyAfterTheirPrimaryReportsThemShipped() throws {
         let first = try #require(
-            ViewPlanner.next(after: Self.threeNodeView, observations(alive: "bc", observedNode(member("a"), .gone))))
+            ViewPlanner.nextView(after: Self.threeNodeView, observations(alive: "bc", observedNode(member("a"), .gone)))
+        )
         var observed = observations(alive: "bc")
         for stale in [
             shippedReport(first, from: 1, of: first.number - 1), shippedReport(first, from: 2),
@@ -45,24 +47,24 @@ import Testing
                 moves: [ShardMove(shard: first.moves[0].shard, to: LedgerID(1))]),
         ] {
             observed.shippedShards = [stale]
-            #expect(ViewPlanner.next(after: first, observed) == nil)
+            #expect(ViewPlanner.nextView(after: first, observed) == nil)
         }
         observed.shippedShards = [shippedReport(first, from: 1)]
-        let second = try #require(ViewPlanner.next(after: first, observed))
+        let second = try #require(ViewPlanner.nextView(after: first, observed))
         try second.validate(after: first)
         #expect(second.moves.isEmpty && !second.shards.contains(LedgerID(1)))
         #expect(shardCounts(second).max() == 128)
     }
 
     @Test func joiningNodeGetsAnEqualShareOfShards() throws {
-        let joined = try #require(ViewPlanner.next(after: Self.threeNodeView, observations(alive: "abcd")))
+        let joined = try #require(ViewPlanner.nextView(after: Self.threeNodeView, observations(alive: "abcd")))
         #expect(joined.shards == Self.threeNodeView.shards)
         #expect(movesByTarget(joined) == [LedgerID(4): 256 - 3 * 64])
         var observed = observations(alive: "abcd")
         observed.shippedShards = [
             shippedReport(joined, from: 1), shippedReport(joined, from: 2), shippedReport(joined, from: 3),
         ]
-        let balanced = try #require(ViewPlanner.next(after: joined, observed))
+        let balanced = try #require(ViewPlanner.nextView(after: joined, observed))
         #expect(shardCounts(balanced) == [64, 64, 64, 64] && balanced.moves.isEmpty)
     }
 
@@ -74,7 +76,7 @@ import Testing
         for (view, isDeleted) in [(view, true), (owning, false)] {
             var observed = observations(alive: "bc")
             observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(1), view: view.number, term: Term(2))]
-            let next = try #require(ViewPlanner.next(after: view, observed))
+            let next = try #require(ViewPlanner.nextView(after: view, observed))
             #expect((next.ledger(LedgerID(1)) == nil) == isDeleted)
         }
     }

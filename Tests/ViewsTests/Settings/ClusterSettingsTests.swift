@@ -16,7 +16,7 @@ import Testing
     private func nextView(after view: View, _ changes: [SettingsChange]) -> View? {
         var observed = allAlive
         observed.changes = changes
-        return ViewPlanner.next(after: view, observed)
+        return ViewPlanner.nextView(after: view, observed)
     }
 
     @Test func changeIsAppliedOnceAndRecordedInTheNextView() throws {
@@ -115,7 +115,7 @@ import Testing
         let paused = try #require(nextView(after: view, [queueChange(1, "mail", .isPaused(true))]))
         var observed = observations(alive: "a", observedNode(member("b"), .gone), observedNode(member("c"), .gone))
         for index in observed.nodes.indices { observed.nodes[index].hasLocalExitProof = index > 0 }
-        #expect(ViewPlanner.mayForce(after: paused, observed))
+        #expect(ViewPlanner.mayForceView(after: paused, observed))
         let forced = try #require(ViewPlanner.forcedView(after: paused, observed, salt: 3))
         #expect(forced.settings == paused.settings)
     }

@@ -19,7 +19,7 @@ import Testing
         observed.changes = operations.enumerated().map {
             SettingsChange(id: UInt64($0.offset), view: view.number, operation: $0.element)
         }
-        return try #require(ViewPlanner.next(after: view, observed))
+        return try #require(ViewPlanner.nextView(after: view, observed))
     }
 
     private func rejections(_ view: View) -> [SettingsRejection?] { view.settings.applied.map(\.rejection) }

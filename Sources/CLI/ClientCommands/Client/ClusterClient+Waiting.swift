@@ -9,7 +9,7 @@ extension ClusterClient {
         while true {
             do {
                 let response = try await Self.send(
-                    .get, path, to: try await reachableNode(), timeout: .seconds(Int64(Self.pollSeconds) + 5))
+                    .get, path, to: try await findReachableNodeURL(), timeout: .seconds(Int64(Self.pollSeconds) + 5))
                 switch response.status {
                 case 404, 410:
                     // Retrying cannot help if the task does not exist.
@@ -17,7 +17,7 @@ extension ClusterClient {
                     failure.code = Self.notFoundExitCode
                     throw failure
                 default:
-                    let task = try response.exactDocument(as: TaskDocument.self)
+                    let task = try response.decodePreservingUserJSON(as: TaskDocument.self)
                     if isFinalStatus(task.status) { return (task, response.body) }
                     failures = 0
                 }

@@ -32,7 +32,7 @@ struct ClusterClient: Sendable {
         return try HTTPClient(name: "apus-client", authorities: authorities)
     }
 
-    static func isReady(_ node: String) async -> Bool {
+    static func isNodeReady(_ node: String) async -> Bool {
         // Dropped: a node that does not respond is not ready.
         (try? await send(.get, "/readyz", to: node, timeout: probeTimeout).status) == 200
     }
@@ -45,7 +45,7 @@ struct ClusterClient: Sendable {
             return nil
         }
         // Dropped: the caller reports its own error without the reason.
-        return (try? response.decoded(as: ProblemDocument.self))?.detail
+        return (try? response.decodeBodyIgnoringStatus(as: ProblemDocument.self))?.detail
     }
 
     /// The error for a request that got no response.
@@ -115,7 +115,7 @@ struct ClusterClient: Sendable {
     /// Sends a GET to all nodes concurrently, and returns the first response that satisfies `isAcceptable`.
     ///
     /// If no response is acceptable, returns the first one that arrived. Throws if no node responds in time.
-    func firstResponse(
+    func fetchFirstAcceptableResponse(
         _ path: String, within timeout: Duration = ClusterClient.probeTimeout,
         _ isAcceptable: @escaping @Sendable (Response) -> Bool
     ) async throws -> Response {
@@ -154,8 +154,8 @@ struct ClusterClient: Sendable {
     }
 
     /// Returns the URL of a ready node. Falls back to a draining or fenced node if no node is ready.
-    func reachableNode() async throws -> String {
-        try await firstResponse("/readyz") { $0.status == 200 }.url
+    func findReachableNodeURL() async throws -> String {
+        try await fetchFirstAcceptableResponse("/readyz") { $0.status == 200 }.url
     }
 
     /// Sends a request to a reachable node and decodes the response.
@@ -163,13 +163,14 @@ struct ClusterClient: Sendable {
         _ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil, timeout: Duration = .seconds(10),
         as type: Document.Type
     ) async throws -> (document: Document, response: Response) {
-        let response = try await Self.send(method, path, to: try await reachableNode(), body: body, timeout: timeout)
-        return (try response.exactDocument(as: type), response)
+        let response = try await Self.send(
+            method, path, to: try await findReachableNodeURL(), body: body, timeout: timeout)
+        return (try response.decodePreservingUserJSON(as: type), response)
     }
 
     /// Deletes a resource. The response to a successful request has no body.
     func delete(_ path: String, timeout: Duration = .seconds(12)) async throws -> Response {
-        let response = try await Self.send(.delete, path, to: try await reachableNode(), timeout: timeout)
+        let response = try await Self.send(.delete, path, to: try await findReachableNodeURL(), timeout: timeout)
         guard response.status == 204 else { throw response.problem }
         return response
     }
@@ -177,13 +178,13 @@ struct ClusterClient: Sendable {
 
 extension ClusterClient.Response {
     /// Decodes the body of a 2xx response. Throws a `CommandFailure` for any other status.
-    func document<Document: Decodable>(as type: Document.Type) throws -> Document {
+    func decodeSuccessBody<Document: Decodable>(as type: Document.Type) throws -> Document {
         guard (200..<300).contains(status) else { throw problem }
-        return try decoded(as: type)
+        return try decodeBodyIgnoringStatus(as: type)
     }
 
     /// Decodes the body regardless of the status.
-    func decoded<Document: Decodable>(as type: Document.Type) throws -> Document {
+    func decodeBodyIgnoringStatus<Document: Decodable>(as type: Document.Type) throws -> Document {
         do {
             return try JSONDecoder().decode(type, from: Data(body))
         } catch {
@@ -201,7 +202,7 @@ extension ClusterClient.Response {
                 "\(url) returned HTTP \(status): \(String(decoding: body.prefix(200), as: UTF8.self))")
         }
         var failure = CommandFailure(problem.message(arguments: CommandLine.arguments))
-        failure.problem = JSONWriter.bytes(of: problem)
+        failure.problem = JSONWriter.encodedBytes(of: problem)
         return failure
     }
 }

@@ -31,7 +31,7 @@ func removingTrailingCommas(_ text: String) -> String {
     guard (try? TextFile.validatedJSON(in: bytes)) == nil else { return text }
     // Dropped: `readJSONArgument` reports the syntax error.
     guard let value = try? JSONDecoder().decode(JSONValue.self, from: Data(bytes)) else { return text }
-    return String(decoding: JSONWriter.bytes(of: value), as: UTF8.self)
+    return String(decoding: JSONWriter.encodedBytes(of: value), as: UTF8.self)
 }
 
 /// A JSON object that keeps its fields in order and leaves out those that are nil, so that the node's defaults apply.
@@ -45,10 +45,10 @@ struct JSONFields: JSONWritable {
     /// The object, or nil if it has no fields.
     var nilIfEmpty: JSONFields? { fields.isEmpty ? nil : self }
 
-    var bytes: [UInt8] { JSONWriter.bytes(of: self) }
+    var bytes: [UInt8] { JSONWriter.encodedBytes(of: self) }
 
     mutating func add<Value: JSONWritable>(_ name: String, _ value: Value?) {
-        if let value { fields.append((name, RawJSON(JSONWriter.bytes(of: value)))) }
+        if let value { fields.append((name, RawJSON(JSONWriter.encodedBytes(of: value)))) }
     }
 
     func write(to json: inout JSONWriter) { json.writeObject(fields) }

@@ -71,14 +71,14 @@ enum OptionValue {
 }
 
 extension ArgumentHelp {
-    static func duration(_ abstract: String) -> ArgumentHelp { ArgumentHelp(abstract, valueName: "duration") }
+    static func durationHelp(_ abstract: String) -> ArgumentHelp { ArgumentHelp(abstract, valueName: "duration") }
 
-    static func time(_ abstract: String) -> ArgumentHelp { ArgumentHelp(abstract, valueName: "time") }
+    static func timeHelp(_ abstract: String) -> ArgumentHelp { ArgumentHelp(abstract, valueName: "time") }
 
     /// Returns the help text of a JSON argument.
     ///
     /// - Parameter defaultValue: Describes the value that applies if the argument is omitted.
-    static func json(_ subject: String, default defaultValue: String = "null") -> ArgumentHelp {
+    static func jsonHelp(_ subject: String, default defaultValue: String = "null") -> ArgumentHelp {
         ArgumentHelp(
             "\(subject): JSON, @FILE to read a file, or - for standard input. (default: \(defaultValue))",
             valueName: "json")

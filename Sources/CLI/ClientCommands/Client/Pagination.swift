@@ -30,14 +30,14 @@ extension WorkflowListDocument: ListPage {
 
 extension ListPage {
     /// Returns the lines below a table that explain why the table is incomplete.
-    func footerLines(_ plural: String) -> [String] {
+    func footerLines(pluralNoun plural: String) -> [String] {
         (nextCursor == nil ? [] : ["More \(plural) may match. Raise --limit or narrow the filter."])
-            + incompleteOutputNote(missing)
+            + incompleteOutputNote(missingNodes: missing)
     }
 }
 
 /// Returns a line that names the nodes whose data is missing from the output, or no lines if none is missing.
-func incompleteOutputNote(_ missing: [String]) -> [String] {
+func incompleteOutputNote(missingNodes missing: [String]) -> [String] {
     missing.isEmpty
         ? []
         : [
@@ -64,7 +64,7 @@ extension ClusterClient {
             next.missing = Set(merged.missing + next.missing).sorted()
             (merged, isSinglePage) = (next, false)
         }
-        return (merged, isSinglePage ? first.response.body : JSONWriter.bytes(of: merged))
+        return (merged, isSinglePage ? first.response.body : JSONWriter.encodedBytes(of: merged))
     }
 
     func fetchPage<Page: ListPage>(

@@ -6,17 +6,19 @@ extension ProblemDocument {
     /// them.
     func message(arguments: [String]) -> String {
         let options = Set(arguments.map { String($0.prefix { $0 != "=" }) })
-        func label(_ pointer: String) -> String {
+        func optionName(forJSONPointer pointer: String) -> String {
             Self.optionNames(for: pointer).first(where: options.contains) ?? pointer
         }
         let code = " (HTTP \(status))"
         if errors.count == 1, let pointer = errors.first?.pointer, !pointer.isEmpty, detail.hasPrefix(pointer) {
-            return label(pointer) + detail.dropFirst(pointer.count) + code
+            return optionName(forJSONPointer: pointer) + detail.dropFirst(pointer.count) + code
         }
         // The field error of an unknown task type only repeats the detail.
         let items = type.hasSuffix("unknown-task-type") ? [] : errors
         return (detail.isEmpty ? title : detail) + code
-            + items.map { "\n  " + ($0.pointer.isEmpty ? "" : "\(label($0.pointer)): ") + $0.detail }.joined()
+            + items.map {
+                "\n  " + ($0.pointer.isEmpty ? "" : "\(optionName(forJSONPointer: $0.pointer)): ") + $0.detail
+            }.joined()
     }
 
     /// Returns the options that may have set a field or query parameter. Most are named after the field:

@@ -72,13 +72,13 @@ extension ClusterClient {
     ///
     /// - Parameter path: A route that lists tasks.
     func findTasks(endingIn short: ShortID, at path: String) async throws -> ShortID.Matches {
-        try await search(path, for: short, as: TaskListDocument.self) {
+        try await searchAllPages(path, for: short, as: TaskListDocument.self) {
             ShortID.Candidate(id: $0.id, summary: "task \(truncateText($0.taskType, to: 40)), \(statusText($0.status))")
         }
     }
 
     private func findWorkflows(endingIn short: ShortID) async throws -> ShortID.Matches {
-        try await search("/api/workflows", for: short, as: WorkflowListDocument.self) {
+        try await searchAllPages("/api/workflows", for: short, as: WorkflowListDocument.self) {
             ShortID.Candidate(
                 id: $0.id, summary: "workflow \(truncateText($0.name ?? "without a name", to: 40)), \($0.status)")
         }
@@ -86,7 +86,7 @@ extension ClusterClient {
 
     /// Searches all pages of a list. The text search also matches metadata and errors, so a second match may be on the
     /// last page.
-    private func search<Page: ListPage>(
+    private func searchAllPages<Page: ListPage>(
         _ path: String, for short: ShortID, as type: Page.Type, _ describe: (Page.Item) -> ShortID.Candidate
     ) async throws -> ShortID.Matches {
         let filter = [URLQueryItem(name: "text", value: short.suffix)]

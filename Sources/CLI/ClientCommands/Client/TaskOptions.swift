@@ -14,7 +14,7 @@ struct TaskOptions: ParsableArguments {
     var priority: JSONValue?
 
     @Option(
-        help: .duration("The time limit for each attempt. (default: the queue's setting, or 5m)"),
+        help: .durationHelp("The time limit for each attempt. (default: the queue's setting, or 5m)"),
         transform: OptionValue.parseSeconds)
     var timeout: Double?
 
@@ -26,10 +26,10 @@ struct TaskOptions: ParsableArguments {
             "How the delay between retries grows: exponential, linear, fixed or none.", valueName: "strategy"))
     var backoff: String?
 
-    @Option(help: .duration("The delay before the first retry."), transform: OptionValue.parseSeconds)
+    @Option(help: .durationHelp("The delay before the first retry."), transform: OptionValue.parseSeconds)
     var backoffBase: Double?
 
-    @Option(help: .duration("The maximum delay between retries."), transform: OptionValue.parseSeconds)
+    @Option(help: .durationHelp("The maximum delay between retries."), transform: OptionValue.parseSeconds)
     var backoffMax: Double?
 
     @Option(
@@ -38,7 +38,8 @@ struct TaskOptions: ParsableArguments {
     var backoffJitter: Double?
 
     @Option(
-        help: .duration("Expire the task if it has not started within this time."), transform: OptionValue.parseSeconds)
+        help: .durationHelp("Expire the task if it has not started within this time."),
+        transform: OptionValue.parseSeconds)
     var expiresIn: Double?
 
     @Option(
@@ -47,7 +48,7 @@ struct TaskOptions: ParsableArguments {
     var delivery: String?
 
     @Option(
-        name: .customLong("result-ttl"), help: .duration("How long to keep the result or error."),
+        name: .customLong("result-ttl"), help: .durationHelp("How long to keep the result or error."),
         transform: OptionValue.parseSeconds)
     var resultTTL: Double?
 

@@ -68,7 +68,7 @@ package enum TextFile {
         // The node enforces its own limit on the depth, and names the field.
         var parser = JSONPullParser(bytes, maximumDepth: 4 * Limits.jsonDepth)
         let range = try parser.skipValue()
-        try parser.finish()
+        try parser.expectEndOfInput()
         return Array(bytes[range])
     }
 

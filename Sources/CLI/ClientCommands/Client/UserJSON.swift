@@ -16,18 +16,20 @@ private protocol ContainsUserJSON {
 extension ClusterClient.Response {
     /// Decodes the body like `document(as:)`, but preserves payloads and results byte for byte as the cluster stores
     /// them.
-    func exactDocument<Document: Decodable>(as type: Document.Type) throws -> Document {
+    func decodePreservingUserJSON<Document: Decodable>(as type: Document.Type) throws -> Document {
         guard (200..<300).contains(status), let container = type as? any ContainsUserJSON.Type else {
-            return try document(as: type)
+            return try decodeSuccessBody(as: type)
         }
         var parser = JSONPullParser(body, maximumDepth: 5 * Limits.jsonDepth)
         // Dropped: decoding reports a response that is not JSON.
-        guard let ranges = try? parser.valueRanges(at: container.userJSONPaths) else { return try document(as: type) }
+        guard let ranges = try? parser.valueRanges(at: container.userJSONPaths) else {
+            return try decodeSuccessBody(as: type)
+        }
         var masked = self
         for (number, range) in ranges.enumerated().reversed() {
             masked.body.replaceSubrange(range, with: Array(String(number).utf8))
         }
-        let decoded = try masked.document(as: type)
+        let decoded = try masked.decodeSuccessBody(as: type)
         guard var restored = decoded as? any ContainsUserJSON else { return decoded }
         restored.replaceUserJSON { placeholder in
             Int(placeholder.text).map { RawJSON(Array(body[ranges[$0]])) } ?? placeholder
@@ -42,7 +44,7 @@ extension JSONPullParser {
         func childPaths(_ step: String) -> [[String]] {
             paths.filter { $0.first == step }.map { Array($0.dropFirst()) }
         }
-        let kind = try peek()
+        let kind = try peekValueKind()
         let isMatch = paths.contains(where: \.isEmpty)
         guard !isMatch, !paths.isEmpty, kind == .object || kind == .array else {
             let range = try skipValue()
@@ -55,7 +57,7 @@ extension JSONPullParser {
             while let key = try nextKey(isFirst: &isFirst) { found += try valueRanges(at: childPaths(key)) }
         } else {
             try beginArray()
-            while try nextElement(isFirst: &isFirst) { found += try valueRanges(at: childPaths("*")) }
+            while try advanceToNextElement(isFirst: &isFirst) { found += try valueRanges(at: childPaths("*")) }
         }
         return found
     }
@@ -67,7 +69,7 @@ extension TaskDocument: ContainsUserJSON {
     }
 
     fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
-        func restored(_ parents: [Parent]) -> [Parent] {
+        func withOriginalResults(_ parents: [Parent]) -> [Parent] {
             parents.map { parent in
                 var parent = parent
                 parent.result = parent.result.map(original)
@@ -77,8 +79,8 @@ extension TaskDocument: ContainsUserJSON {
         payload = payload.map(original)
         result = result.map(original)
         checkpoint = checkpoint.map(original)
-        parents = restored(parents)
-        awaited = awaited.map(restored)
+        parents = withOriginalResults(parents)
+        awaited = awaited.map(withOriginalResults)
     }
 }
 

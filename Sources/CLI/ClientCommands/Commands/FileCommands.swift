@@ -13,7 +13,7 @@ struct UploadCommand: AsyncParsableCommand {
     @Option(help: "The file's media type, such as image/png.")
     var type = "application/octet-stream"
 
-    @Option(help: .duration("How long to keep the file. (default: 1d)"), transform: OptionValue.parseSeconds)
+    @Option(help: .durationHelp("How long to keep the file. (default: 1d)"), transform: OptionValue.parseSeconds)
     var ttl: Double?
 
     @OptionGroup var options: CommonOptions
@@ -25,11 +25,12 @@ struct UploadCommand: AsyncParsableCommand {
         ])
         let content = Array(try TextFile.contents(of: file, limit: Limits.fileBytes))
         let response = try await ClusterClient.send(
-            .post, requestTarget("/api/files", query), to: try await options.cluster.makeClient().reachableNode(),
+            .post, requestTarget("/api/files", query),
+            to: try await options.cluster.makeClient().findReachableNodeURL(),
             body: content,
             type: type,
             timeout: .seconds(120))
-        let stored = try response.document(as: FileDocument.self)
+        let stored = try response.decodeSuccessBody(as: FileDocument.self)
         options.printResponse(response, orMessage: "\(stored.id)")
     }
 }
@@ -50,7 +51,7 @@ struct DownloadCommand: AsyncParsableCommand {
         let client = try options.cluster.makeClient()
         let id = try await client.resolveTaskID(id)
         let response = try await ClusterClient.send(
-            .get, "/api/files/\(id)", to: try await client.reachableNode(), timeout: .seconds(120))
+            .get, "/api/files/\(id)", to: try await client.findReachableNodeURL(), timeout: .seconds(120))
         guard response.status == 200 else { throw response.problem }
         do {
             if file == "-" { return try rawOutput.write(contentsOf: Data(response.body)) }

@@ -32,7 +32,8 @@ struct QueuesCommand: AsyncParsableCommand {
                 code: 64)
         }
         let (settings, response) = try await client.request(
-            .patch, "/api/queues/\(path)", body: JSONWriter.bytes(of: JSONValue.object(fields)), timeout: .seconds(12),
+            .patch, "/api/queues/\(path)", body: JSONWriter.encodedBytes(of: JSONValue.object(fields)),
+            timeout: .seconds(12),
             as: QueueSettingsDocument.self)
         let summary = describe(settings)
         let hasOtherSettings = summary != "-" && (summary != "paused" || action != "paused")
@@ -79,7 +80,7 @@ extension QueuesCommand {
             let (queues, response) = try await options.cluster.makeClient().request(
                 .get, "/api/queues", as: QueuesDocument.self)
             if options.json { return printJSON(response.body) }
-            printOutput(Self.lines(of: queues, terminal: .output))
+            printOutput(Self.renderLines(of: queues, terminal: .output))
         }
 
         fileprivate static func formatRounded(_ value: Double) -> String {
@@ -87,7 +88,7 @@ extension QueuesCommand {
                 ? String(Int(value.rounded())) : String((value * 1000).rounded() / 1000)
         }
 
-        static func lines(of queues: QueuesDocument, terminal: Terminal) -> [String] {
+        static func renderLines(of queues: QueuesDocument, terminal: Terminal) -> [String] {
             guard !queues.queues.isEmpty else { return ["No queues found. A queue appears with its first task."] }
             var table = Table(columns: [.init(title: "queue")])
             table.columns += Self.statusColumns.enumerated().map {
@@ -112,7 +113,7 @@ extension QueuesCommand {
                 cells.append(Table.Cell(truncateText(QueuesCommand.describe(queue.settings), to: 40)))
                 table.rows.append(cells)
             }
-            var lines = table.lines(width: terminal.columns ?? 120, terminal: terminal)
+            var lines = table.renderLines(width: terminal.columns ?? 120, terminal: terminal)
             for queue in queues.queues {
                 guard let text = TaskCountText.waitReasonSummary(queue.waiting ?? [:]) else { continue }
                 lines += wordWrap("\(truncateText(queue.name, to: 24)): \(text)", width: terminal.columns)
@@ -128,7 +129,7 @@ extension QueuesCommand {
                 "Waiting tasks gain one priority level every \(durationText(seconds: queues.agingSeconds)). After "
                     + "\(durationText(seconds: queues.overtakenSeconds)), they run before any newly submitted task.",
                 width: terminal.columns)
-            return lines + incompleteOutputNote(missing)
+            return lines + incompleteOutputNote(missingNodes: missing)
         }
     }
 
@@ -143,11 +144,11 @@ extension QueuesCommand {
         func run() async throws {
             let (document, response) = try await options.cluster.makeClient().request(
                 .get, "/api/queues/\(try escapedPathSegment(queue, "queue"))", as: QueueDocument.self)
-            options.printResponse(response, orLines: Self.lines(of: document))
+            options.printResponse(response, orLines: Self.renderLines(of: document))
         }
 
-        static func lines(of queue: QueueDocument) -> [String] {
-            func percentiles(_ times: QueueDocument.Recent.DurationStats) -> String? {
+        static func renderLines(of queue: QueueDocument) -> [String] {
+            func formatPercentiles(_ times: QueueDocument.Recent.DurationStats) -> String? {
                 guard let p50 = times.p50, let p95 = times.p95 else { return nil }
                 return "p50 \(ListQueuesCommand.formatRounded(p50))s, p95 \(ListQueuesCommand.formatRounded(p95))s"
             }
@@ -163,10 +164,11 @@ extension QueuesCommand {
                 ("tasks", counts.isEmpty ? "none" : counts.joined(separator: ", ")),
                 ("waiting", TaskCountText.waitReasonSummary(queue.waiting ?? [:])),
                 ("oldest", queue.oldestAgeSeconds.map { formatAge($0) }),
-                ("rate", rates), ("wait time", percentiles(recent.wait)), ("run time", percentiles(recent.run)),
+                ("rate", rates), ("wait time", formatPercentiles(recent.wait)),
+                ("run time", formatPercentiles(recent.run)),
                 ("breaker", breakers.isEmpty ? nil : "open for \(breakers)"),
                 ("settings", settings == "-" ? "defaults" : settings),
-            ]) + incompleteOutputNote(queue.missing)
+            ]) + incompleteOutputNote(missingNodes: queue.missing)
         }
     }
 

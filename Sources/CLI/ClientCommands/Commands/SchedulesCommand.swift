@@ -13,7 +13,9 @@ struct SchedulesCommand: AsyncParsableCommand {
             DeleteScheduleCommand.self,
         ], defaultSubcommand: ListSchedulesCommand.self, aliases: ["schedule"])
 
-    static func path(of name: String) throws -> String { "/api/schedules/\(try escapedPathSegment(name, "schedule"))" }
+    static func urlPath(ofSchedule name: String) throws -> String {
+        "/api/schedules/\(try escapedPathSegment(name, "schedule"))"
+    }
 
     /// Creates or replaces a schedule, and prints its next run.
     ///
@@ -23,7 +25,7 @@ struct SchedulesCommand: AsyncParsableCommand {
         async throws
     {
         let (schedule, response) = try await options.cluster.makeClient().request(
-            .put, try path(of: name), body: body, timeout: .seconds(12), as: ScheduleDocument.self)
+            .put, try urlPath(ofSchedule: name), body: body, timeout: .seconds(12), as: ScheduleDocument.self)
         let text = ScheduleText(schedule: schedule)
         let change = action ?? (response.status == 201 ? "created" : "updated") + (schedule.isPaused ? " (paused)" : "")
         let next = schedule.isPaused ? "" : " Next run: \(text.nextRun)."
@@ -34,7 +36,7 @@ struct SchedulesCommand: AsyncParsableCommand {
     /// Pauses or resumes a schedule, keeping all its other settings.
     static func setPaused(_ name: String, _ isPaused: Bool, _ options: CommonOptions) async throws {
         var (schedule, _) = try await options.cluster.makeClient().request(
-            .get, try path(of: name), as: ScheduleDocument.self)
+            .get, try urlPath(ofSchedule: name), as: ScheduleDocument.self)
         schedule.isPaused = isPaused
         try await putSchedule(name, schedule.body, options, action: isPaused ? "paused" : "resumed")
     }
@@ -51,10 +53,10 @@ extension SchedulesCommand {
             let (schedules, response) = try await options.cluster.makeClient().request(
                 .get, "/api/schedules", as: SchedulesDocument.self)
             if options.json { return printJSON(response.body) }
-            printOutput(Self.lines(of: schedules, terminal: .output))
+            printOutput(Self.renderLines(of: schedules, terminal: .output))
         }
 
-        static func lines(of schedules: SchedulesDocument, terminal: Terminal) -> [String] {
+        static func renderLines(of schedules: SchedulesDocument, terminal: Terminal) -> [String] {
             var table = Table(columns: [
                 .init(title: "schedule"), .init(title: "when"), .init(title: "type"),
                 .init(title: "overlap", dropPriority: 2),
@@ -70,7 +72,7 @@ extension SchedulesCommand {
                 ]
             }
             return table.rows.isEmpty
-                ? ["No schedules found."] : table.lines(width: terminal.columns ?? 140, terminal: terminal)
+                ? ["No schedules found."] : table.renderLines(width: terminal.columns ?? 140, terminal: terminal)
         }
     }
 
@@ -85,7 +87,7 @@ extension SchedulesCommand {
 
         func run() async throws {
             let (schedule, response) = try await options.cluster.makeClient().request(
-                .get, try SchedulesCommand.path(of: name), as: ScheduleDocument.self)
+                .get, try SchedulesCommand.urlPath(ofSchedule: name), as: ScheduleDocument.self)
             if options.json { return printJSON(response.body) }
             printOutput(ScheduleText(schedule: schedule).lines)
         }
@@ -109,7 +111,7 @@ extension SchedulesCommand {
         @Argument(help: "The task type to submit, such as echo or email.")
         var type: String
 
-        @Argument(help: .json("The payload"))
+        @Argument(help: .jsonHelp("The payload"))
         var payload: String?
 
         @Option(
@@ -118,14 +120,16 @@ extension SchedulesCommand {
                 valueName: "expression"))
         var cron: String?
 
-        @Option(help: .duration("Run at this interval, such as 30s, 5m or 1d."), transform: OptionValue.parseSeconds)
+        @Option(
+            help: .durationHelp("Run at this interval, such as 30s, 5m or 1d."), transform: OptionValue.parseSeconds)
         var every: Double?
 
         @Option(help: "The time zone of the cron expression, such as Europe/Zurich. (default: UTC)")
         var timeZone: String?
 
         @Option(
-            help: .duration("Delay each run by a random time up to this duration."), transform: OptionValue.parseSeconds
+            help: .durationHelp("Delay each run by a random time up to this duration."),
+            transform: OptionValue.parseSeconds
         )
         var jitter: Double?
 
@@ -195,7 +199,7 @@ extension SchedulesCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            let response = try await options.cluster.makeClient().delete(try SchedulesCommand.path(of: name))
+            let response = try await options.cluster.makeClient().delete(try SchedulesCommand.urlPath(ofSchedule: name))
             options.printResponse(response, orMessage: "Schedule \(name) deleted.")
         }
     }

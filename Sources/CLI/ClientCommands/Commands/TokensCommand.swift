@@ -18,7 +18,7 @@ struct TokensCommand: AsyncParsableCommand {
     /// The timeout is long because a token change waits for unresponsive nodes.
     private static let requestTimeout = Duration.seconds(20)
 
-    private static func path(ofToken name: String) throws -> String {
+    private static func urlPath(ofToken name: String) throws -> String {
         // A token in the URL path would end up in proxy logs.
         guard !name.hasPrefix("apus_") else {
             throw ValidationError(
@@ -37,7 +37,7 @@ struct TokensCommand: AsyncParsableCommand {
         var fields = given
         if let expires { fields["expires_in"] = .number(expires) }
         return try await client.makeClient().request(
-            .post, try path(ofToken: name), body: JSONWriter.bytes(of: JSONValue.object(fields)),
+            .post, try urlPath(ofToken: name), body: JSONWriter.encodedBytes(of: JSONValue.object(fields)),
             timeout: requestTimeout,
             as: NewTokenDocument.self)
     }
@@ -107,7 +107,9 @@ extension TokensCommand {
             let (document, response) = try await options.cluster.makeClient().request(
                 .get, "/api/tokens", as: TokensDocument.self)
             if options.json { return printJSON(response.body) }
-            let titles = ["name", "scopes", "queues", "types", "rate", LocalTime.columnTitle("expires", nil)]
+            let titles = [
+                "name", "scopes", "queues", "types", "rate", LocalTime.columnTitle("expires", withZoneOf: nil),
+            ]
             var table = Table(columns: titles.map { .init(title: $0) })
             for token in document.tokens {
                 let lists = [token.scopes, token.queues, token.types].map {
@@ -119,7 +121,7 @@ extension TokensCommand {
                 let cells = [token.name] + lists + [token.rate.map { "\($0)/s" } ?? "-", end ?? "never"]
                 table.rows.append(cells.map { Table.Cell(truncateText($0, to: 63)) })
             }
-            let lines = table.lines(width: Terminal.output.columns ?? 120, terminal: .output)
+            let lines = table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output)
             printOutput(document.tokens.isEmpty ? ["No API tokens found."] : lines)
             printOutput(TokensCommand.authenticationStatus(isRequired: document.required))
         }
@@ -136,7 +138,7 @@ extension TokensCommand {
 
         func run() async throws {
             // Rejects a secret that was given in place of a name, before an error message can repeat it.
-            _ = try TokensCommand.path(ofToken: name)
+            _ = try TokensCommand.urlPath(ofToken: name)
             let tokens = try await options.cluster.makeClient().request(.get, "/api/tokens", as: TokensDocument.self)
                 .document
                 .tokens
@@ -144,14 +146,16 @@ extension TokensCommand {
                 let hint = nearestName(to: name, among: tokens.map(\.name)).map { "; did you mean `\($0)`?" } ?? ""
                 throw CommandFailure("token `\(name)` not found\(hint)")
             }
-            if options.json { return printJSON(JSONWriter.bytes(of: token)) }
-            func list(_ names: [String]) -> String { names.isEmpty ? "all" : names.joined(separator: ", ") }
+            if options.json { return printJSON(JSONWriter.encodedBytes(of: token)) }
+            func joinedNamesOrAll(_ names: [String]) -> String { names.isEmpty ? "all" : names.joined(separator: ", ") }
             let rate = token.rate.map { "\($0)/s on each node" } ?? "no limit"
             let expiry = token.expiresAt.map { LocalTime.format($0) } ?? "never"
             printOutput(
                 fieldLines([
-                    ("name", token.name), ("scopes", list(token.scopes)), ("queues", list(token.queues)),
-                    ("types", list(token.types)), ("rate", rate), ("created", LocalTime.format(token.createdAt)),
+                    ("name", token.name), ("scopes", joinedNamesOrAll(token.scopes)),
+                    ("queues", joinedNamesOrAll(token.queues)),
+                    ("types", joinedNamesOrAll(token.types)), ("rate", rate),
+                    ("created", LocalTime.format(token.createdAt)),
                     ("expires", expiry),
                 ]))
         }
@@ -168,7 +172,7 @@ extension TokensCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            let path = try TokensCommand.path(ofToken: name)
+            let path = try TokensCommand.urlPath(ofToken: name)
             let response = try await options.cluster.makeClient().delete(path, timeout: TokensCommand.requestTimeout)
             options.printResponse(response, orMessage: "Token \(name) revoked on all nodes.")
         }
@@ -235,7 +239,7 @@ extension TokensCommand {
         @Option(help: "The permissions, separated by commas: watch, read, submit, admin.")
         var scopes = "read"
 
-        @Option(help: .duration("How long the link is valid. (default: 12h)"), transform: OptionValue.parseSeconds)
+        @Option(help: .durationHelp("How long the link is valid. (default: 12h)"), transform: OptionValue.parseSeconds)
         var expires: Double?
 
         @OptionGroup var options: CommonOptions

@@ -11,7 +11,7 @@ struct PublishCommand: AsyncParsableCommand {
     @Argument(help: "The topic: words separated by dots, such as orders.eu.paid.")
     var topic: String
 
-    @Argument(help: .json("The message"))
+    @Argument(help: .jsonHelp("The message"))
     var payload: String?
 
     @Option(
@@ -54,7 +54,7 @@ struct SubscriptionsCommand: AsyncParsableCommand {
         ],
         defaultSubcommand: ListSubscriptionsCommand.self, aliases: ["subscription"])
 
-    static func path(of name: String) throws -> String {
+    static func urlPath(ofSubscription name: String) throws -> String {
         "/api/subscriptions/\(try escapedPathSegment(name, "subscription"))"
     }
 }
@@ -78,7 +78,7 @@ extension SubscriptionsCommand {
                     Table.Cell(truncateText(subscription.task.oneLine, to: 60)),
                 ])
             }
-            printOutput(table.lines(width: Terminal.output.columns ?? 120, terminal: .output))
+            printOutput(table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output))
         }
     }
 
@@ -92,7 +92,7 @@ extension SubscriptionsCommand {
 
         func run() async throws {
             let (document, response) = try await options.cluster.makeClient().request(
-                .get, try SubscriptionsCommand.path(of: name), as: SubscriptionDocument.self)
+                .get, try SubscriptionsCommand.urlPath(ofSubscription: name), as: SubscriptionDocument.self)
             options.printResponse(
                 response,
                 orLines: fieldLines([
@@ -120,14 +120,14 @@ extension SubscriptionsCommand {
         var type: String
 
         @Argument(
-            help: .json(
+            help: .jsonHelp(
                 "The task's payload, in which {{payload.NAME}} inserts a field of the message", default: "the message"))
         var payload: String?
 
         @OptionGroup(title: "Task options") var taskOptions: TaskOptions
 
         @Option(
-            help: .duration("Start each task this long after its message is published."),
+            help: .durationHelp("Start each task this long after its message is published."),
             transform: OptionValue.parseSeconds
         )
         var delay: Double?
@@ -140,7 +140,7 @@ extension SubscriptionsCommand {
             var body = JSONFields("topic", topic)
             body.add("task", task)
             let (document, response) = try await options.cluster.makeClient().request(
-                .put, try SubscriptionsCommand.path(of: name), body: body.bytes, timeout: .seconds(12),
+                .put, try SubscriptionsCommand.urlPath(ofSubscription: name), body: body.bytes, timeout: .seconds(12),
                 as: SubscriptionDocument.self)
             let action = response.status == 201 ? "created" : "updated"
             options.printResponse(
@@ -159,7 +159,8 @@ extension SubscriptionsCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            let response = try await options.cluster.makeClient().delete(try SubscriptionsCommand.path(of: name))
+            let response = try await options.cluster.makeClient().delete(
+                try SubscriptionsCommand.urlPath(ofSubscription: name))
             options.printResponse(response, orMessage: "Subscription \(name) deleted.")
         }
     }

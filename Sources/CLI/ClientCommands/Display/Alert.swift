@@ -22,11 +22,11 @@ struct Alert: Decodable, Equatable, Sendable {
     static func fetch(_ get: (String) async throws -> ClusterClient.Response) async throws -> [Alert] {
         var response = try await get("/api/alerts")
         if response.status == 404 { response = try await get("/api/troubles") }
-        let body = try response.document(as: ResponseBody.self)
+        let body = try response.decodeSuccessBody(as: ResponseBody.self)
         return body.alerts ?? body.legacyAlerts ?? []
     }
 
     static func fetch(from client: ClusterClient) async throws -> [Alert] {
-        try await fetch { path in try await client.firstResponse(path) { $0.status < 500 } }
+        try await fetch { path in try await client.fetchFirstAcceptableResponse(path) { $0.status < 500 } }
     }
 }

@@ -31,13 +31,13 @@ enum AlternateScreen {
         signal(SIGTSTP) { _ in
             AlternateScreen.close()
             raise(SIGSTOP)
-            AlternateScreen.enter()
+            AlternateScreen.switchToRawModeAndAlternateScreen()
             raise(SIGWINCH)
         }
-        enter()
+        switchToRawModeAndAlternateScreen()
     }
 
-    private static func enter() {
+    private static func switchToRawModeAndAlternateScreen() {
         var raw = savedSettings
         raw.c_lflag &= ~tcflag_t(ICANON | ECHO)
         tcsetattr(STDIN_FILENO, TCSANOW, &raw)

@@ -17,7 +17,7 @@ enum LocalTime {
         String(textAndZone(of: time).text.drop { $0 != " " }.dropFirst())
     }
 
-    static func columnTitle(_ name: String, _ time: Timestamp?) -> String {
+    static func columnTitle(_ name: String, withZoneOf time: Timestamp?) -> String {
         "\(name) (\(textAndZone(of: time ?? now).zone))"
     }
 
@@ -28,13 +28,14 @@ enum LocalTime {
         let milliseconds = time.milliseconds - Int64(seconds) * 1000
         var parts = tm()
         localtime_r(&seconds, &parts)
-        func padded(_ value: some BinaryInteger, _ width: Int = 2) -> String {
+        func zeroPadded(_ value: some BinaryInteger, width: Int = 2) -> String {
             let digits = String(value)
             return String(repeating: "0", count: max(0, width - digits.count)) + digits
         }
-        let date = "\(padded(Int(parts.tm_year) + 1900, 4))-\(padded(parts.tm_mon + 1))-\(padded(parts.tm_mday))"
+        let date =
+            "\(zeroPadded(Int(parts.tm_year) + 1900, width: 4))-\(zeroPadded(parts.tm_mon + 1))-\(zeroPadded(parts.tm_mday))"
         let clock =
-            "\(padded(parts.tm_hour)):\(padded(parts.tm_min)):\(padded(parts.tm_sec)).\(padded(milliseconds, 3))"
+            "\(zeroPadded(parts.tm_hour)):\(zeroPadded(parts.tm_min)):\(zeroPadded(parts.tm_sec)).\(zeroPadded(milliseconds, width: 3))"
         return ("\(date) \(clock)", parts.tm_zone.map { String(cString: $0) } ?? "local time")
     }
 }

@@ -11,12 +11,13 @@ struct MemberTable {
 
     /// Renders the table. A wide table is split into several that fit `width`, and a normal table drops its least
     /// important columns.
-    func lines(width: Int?, terminal: Terminal) -> [String] {
+    func renderLines(width: Int?, terminal: Terminal) -> [String] {
         let table = Table(
             columns: Self.columns + (isWide ? Self.wideColumns : []),
             rows: members.map { cells(for: $0) + (isWide ? wideCells(for: $0) : []) })
         return isWide
-            ? table.splitLines(width: width, terminal: terminal) : table.lines(width: width, terminal: terminal)
+            ? table.renderSplitTables(width: width, terminal: terminal)
+            : table.renderLines(width: width, terminal: terminal)
     }
 
     private static var columns: [Table.Column] {

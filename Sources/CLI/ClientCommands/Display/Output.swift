@@ -13,7 +13,9 @@ let colorPrefix = "\u{1B}[\(UInt64.random(in: 1 << 62 ... .max));"
 ///
 /// - Parameter lineEnd: The replacement for LF.
 func escapeControlCharacters(_ text: String, lineEnd: String = "\\n") -> String {
-    let escaped = ControlCharacters.replacing(in: text) { $0 == "\n" ? lineEnd : "\\u{\(String($0.value, radix: 16))}" }
+    let escaped = ControlCharacters.replacingControlCharacters(in: text) {
+        $0 == "\n" ? lineEnd : "\\u{\(String($0.value, radix: 16))}"
+    }
     return text.utf8.contains(0x1B)
         ? escaped.replacingBytes("\\u{1b}" + colorPrefix.dropFirst(), with: colorPrefix) : escaped
 }
@@ -26,7 +28,7 @@ func renderForTerminal(_ line: String, lineEnd: String = "\\n") -> String {
 
 /// Returns equivalent JSON without raw control characters. In valid JSON, LF, CR and tab can only be whitespace.
 func escapeControlCharacters(json: String) -> String {
-    ControlCharacters.replacing(in: json) {
+    ControlCharacters.replacingControlCharacters(in: json) {
         $0 == "\n" || $0 == "\t" ? String($0) : $0 == "\r" ? " " : String(format: "\\u%04x", $0.value)
     }
 }

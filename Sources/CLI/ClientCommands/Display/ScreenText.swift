@@ -1,13 +1,13 @@
 /// Measures and fits text by terminal columns. Color sequences have no width, and some characters are two columns wide.
 enum ScreenText {
-    static func width(_ text: String) -> Int { measure(text, upTo: .max).width }
+    static func displayWidth(of text: String) -> Int { measurePrefix(of: text, maxColumns: .max).width }
 
     /// Truncates text to `columns` with an ellipsis, and resets any color whose end was cut off.
     static func truncated(_ text: String, to columns: Int) -> String {
-        let (end, width) = measure(text, upTo: max(0, columns))
+        let (end, width) = measurePrefix(of: text, maxColumns: max(0, columns))
         guard end < text.unicodeScalars.endIndex else { return text }
         // If the text fills all columns, remove one more to make space for the ellipsis.
-        let (shorter, _) = width >= columns ? measure(text, upTo: max(0, columns - 1)) : (end, width)
+        let (shorter, _) = width >= columns ? measurePrefix(of: text, maxColumns: max(0, columns - 1)) : (end, width)
         let kept = String(text.unicodeScalars[..<shorter])
         return kept + (columns > 0 ? "…" : "") + (kept.utf8.contains(0x1B) ? colorPrefix + "0m" : "")
     }
@@ -15,7 +15,7 @@ enum ScreenText {
     /// Pads or truncates text to exactly `columns` columns.
     static func paddedOrTruncated(_ text: String, to columns: Int, isRightAligned: Bool = false) -> String {
         let text = truncated(text, to: columns)
-        let fill = String(repeating: " ", count: max(0, columns - width(text)))
+        let fill = String(repeating: " ", count: max(0, columns - displayWidth(of: text)))
         return isRightAligned ? fill + text : text + fill
     }
 
@@ -23,14 +23,16 @@ enum ScreenText {
     static func hardWrapped(_ text: String, to columns: Int) -> [String] {
         var lines: [String] = []
         var rest = text
-        while case let (end, width) = measure(rest, upTo: columns), end < rest.unicodeScalars.endIndex, width > 0 {
+        while case let (end, width) = measurePrefix(of: rest, maxColumns: columns), end < rest.unicodeScalars.endIndex,
+            width > 0
+        {
             lines.append(String(rest.unicodeScalars[..<end]))
             rest = String(rest.unicodeScalars[end...])
         }
         return lines + [rest]
     }
 
-    private static func measure(_ text: String, upTo limit: Int) -> (end: String.Index, width: Int) {
+    private static func measurePrefix(of text: String, maxColumns limit: Int) -> (end: String.Index, width: Int) {
         var width = 0
         var isEscape = false
         let scalars = text.unicodeScalars

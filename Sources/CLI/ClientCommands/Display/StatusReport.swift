@@ -30,20 +30,22 @@ struct StatusReport {
     /// The width of the label column. It is fixed so that values do not move when `--watch` adds or removes a field.
     private static let labelWidth = 14
 
-    func lines(isWide: Bool, terminal: Terminal) -> [String] {
+    func renderLines(isWide: Bool, terminal: Terminal) -> [String] {
         // Lines are not wrapped in a pipe, so that scripts find each message on one line.
         let width = terminal.columns.map { isWide ? $0 : min(Self.maxWidth, max($0, Self.minWidth)) }
         var sections: [[String]]
         if let cluster {
             sections = [
-                summaryFields(cluster, terminal).flatMap { Self.lines(of: $0, width: width) },
-                MemberTable(members: cluster.members, isWide: isWide, now: now).lines(width: width, terminal: terminal),
+                summaryFields(cluster, terminal).flatMap { Self.renderField($0, width: width) },
+                MemberTable(members: cluster.members, isWide: isWide, now: now).renderLines(
+                    width: width, terminal: terminal),
                 warnings(cluster).flatMap { Self.messageLines("Warning:", $0, width: width, terminal) },
                 applicationAlerts.flatMap { Self.messageLines(label(of: $0), $0.text, width: width, terminal) },
             ]
         } else {
             sections = [
-                Self.lines(of: ("Health", terminal.colorize("unreachable", .red) + ", no node responded"), width: width)
+                Self.renderField(
+                    ("Health", terminal.colorize("unreachable", .red) + ", no node responded"), width: width)
             ]
         }
         sections.append(stoppedLocalNodeLines(terminal).flatMap { wordWrap($0, width: width) })
@@ -55,7 +57,7 @@ struct StatusReport {
     /// One line of the summary. An empty label continues the previous field.
     private typealias Field = (label: String, value: String)
 
-    private static func lines(of field: Field, width: Int?) -> [String] {
+    private static func renderField(_ field: Field, width: Int?) -> [String] {
         let label = field.label.isEmpty ? "" : field.label + ":"
         return wordWrap(field.value, width: width.map { $0 - labelWidth }, indent: "").enumerated().map { index, line in
             ScreenText.paddedOrTruncated(index == 0 ? label : "", to: labelWidth) + line
@@ -96,14 +98,14 @@ struct StatusReport {
 
     /// Returns the members that are still running. A dead node's last reported load must not be counted, because other
     /// nodes now own those tasks.
-    private func presentMembers(_ cluster: ClusterDocument) -> [MemberDocument] {
+    private func runningMembers(_ cluster: ClusterDocument) -> [MemberDocument] {
         cluster.members.filter { !["left", "dead", "absent"].contains($0.state) }
     }
 
     private func taskSummary(_ cluster: ClusterDocument) -> String {
         if let totals = cluster.tasks { return TaskCountText.totalsSummary(totals) }
         // Nodes of earlier releases report only counters, which restart with their process.
-        let present = presentMembers(cluster)
+        let present = runningMembers(cluster)
         let unfinished = present.reduce(0) { $0 + Int($1.load.open) }
         let ready = present.reduce(0) { $0 + Int($1.load.ready) }
         let completed = cluster.members.reduce(0 as UInt64) { $0 &+ ($1.completed ?? 0) }
@@ -115,7 +117,7 @@ struct StatusReport {
     /// Describes how long the oldest ready task has been waiting. Returns nil if no task is ready.
     private func longestWaitSummary(_ cluster: ClusterDocument) -> String? {
         if let queues { return LongestWait(queues.queues)?.text }
-        let seconds = presentMembers(cluster).filter { $0.load.ready > 0 }.map(\.load.oldestAgeSeconds).max() ?? 0
+        let seconds = runningMembers(cluster).filter { $0.load.ready > 0 }.map(\.load.oldestAgeSeconds).max() ?? 0
         return seconds > 0 ? formatSeconds(seconds) : nil
     }
 
@@ -250,7 +252,7 @@ func wordWrap(_ text: String, width: Int?, indent: String = "  ") -> [String] {
         let line = lines[lines.count - 1]
         if line.isEmpty {
             lines[lines.count - 1] = String(word)
-        } else if ScreenText.width(line) + 1 + ScreenText.width(String(word)) <= width {
+        } else if ScreenText.displayWidth(of: line) + 1 + ScreenText.displayWidth(of: String(word)) <= width {
             lines[lines.count - 1] = line + " " + word
         } else {
             lines.append(indent + word)

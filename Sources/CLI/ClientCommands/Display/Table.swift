@@ -56,8 +56,8 @@ package struct Table {
     private static let minColumnWidth = 6
 
     /// Renders all columns, split into as many tables as needed to fit `width`. Each table repeats the first column.
-    func splitLines(width: Int?, terminal: Terminal) -> [String] {
-        guard let width else { return lines(width: nil, terminal: terminal) }
+    func renderSplitTables(width: Int?, terminal: Terminal) -> [String] {
+        guard let width else { return renderLines(width: nil, terminal: terminal) }
         var lines: [String] = []
         var rest = columns.indices.dropFirst()
         repeat {
@@ -67,7 +67,7 @@ package struct Table {
                 rest = rest.dropFirst()
             }
             let part = Table(columns: shown.map { columns[$0] }, rows: rows.map { row in shown.map { row[$0] } })
-            lines += (lines.isEmpty ? [] : [""]) + part.lines(width: nil, terminal: terminal)
+            lines += (lines.isEmpty ? [] : [""]) + part.renderLines(width: nil, terminal: terminal)
         } while !rest.isEmpty
         return lines
     }
@@ -81,7 +81,7 @@ package struct Table {
     }
 
     /// Renders the header line and the rows. A nil `width` means unlimited.
-    package func lines(width: Int?, terminal: Terminal) -> [String] {
+    package func renderLines(width: Int?, terminal: Terminal) -> [String] {
         var shown = Array(columns.indices)
         var widths = columns.indices.map { requiredWidth($0) }
         if let width {

@@ -6,7 +6,7 @@ import Foundation
 struct TaskReport {
     var task: TaskDocument
 
-    func lines(terminal: Terminal) -> [String] {
+    func renderLines(terminal: Terminal) -> [String] {
         var fields: [(String, String)] = [
             ("id", task.id.description),
             ("status", terminal.colorize(statusText(task.status), Self.color(forStatus: task.status))),

@@ -40,7 +40,7 @@ struct DrillRecord: Sendable {
         /// All distinct outcomes that nodes have reported for the task.
         var outcomes: Set<Outcome> = []
 
-        mutating func record(_ document: TaskDocument) {
+        mutating func recordPolledState(_ document: TaskDocument) {
             if isFinalStatus(document.status) { outcomes.insert(Outcome(document)) }
             let discarded = max(self.document?.duplicatesDiscarded ?? 0, document.duplicatesDiscarded)
             if self.document.map({ !isFinalStatus($0.status) }) ?? true { self.document = document }

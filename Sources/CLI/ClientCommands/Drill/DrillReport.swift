@@ -111,7 +111,7 @@ struct DrillReport: Sendable {
     var exitCode: Int32 { lost.isEmpty && conflictingResults.isEmpty && unexpectedExits.isEmpty ? 0 : 1 }
 
     /// Renders the verdict, followed by the statistics that support it.
-    func lines(terminal: Terminal) -> [String] {
+    func renderLines(terminal: Terminal) -> [String] {
         let summary = wordWrap(verdict, width: terminal.columns).map {
             terminal.colorize($0, exitCode == 0 ? .green : .red)
         }
@@ -141,7 +141,7 @@ struct DrillReport: Sendable {
     }
 
     private func statisticsLines(_ terminal: Terminal) -> [String] {
-        func line(_ title: String, _ count: Int, _ remark: String = "", isBad: Bool = false) -> String {
+        func formatCountLine(_ title: String, _ count: Int, _ remark: String = "", isBad: Bool = false) -> String {
             let value = String(count)
             let fill = String(repeating: " ", count: max(1, 28 - title.count - value.count))
             return title + fill + terminal.colorize(value, isBad ? .red : nil) + (remark.isEmpty ? "" : "   " + remark)
@@ -153,18 +153,18 @@ struct DrillReport: Sendable {
         let others = otherStatuses.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")
         let duplicates = discarded == 0 ? "" : "(\(pluralize(discarded, "duplicate result")) discarded)"
         var lines = [
-            line("Kills", kills), line("Pauses", pauses),
-            line(
+            formatCountLine("Kills", kills), formatCountLine("Pauses", pauses),
+            formatCountLine(
                 "Accepted", accepted,
                 failedSubmissions.isEmpty ? "" : "(other submissions: \(failedSubmissions.joined(separator: ", ")))"
             ),
-            line("Completed", completed, others.isEmpty ? "" : "(other tasks: \(others))"),
-            line("Lost", lost.count, Self.abbreviatedIDs(lost), isBad: !lost.isEmpty),
-            line(
+            formatCountLine("Completed", completed, others.isEmpty ? "" : "(other tasks: \(others))"),
+            formatCountLine("Lost", lost.count, Self.abbreviatedIDs(lost), isBad: !lost.isEmpty),
+            formatCountLine(
                 "Conflicting results", conflictingResults.count,
                 conflictingResults.isEmpty ? duplicates : Self.abbreviatedIDs(conflictingResults),
                 isBad: !conflictingResults.isEmpty),
-            line("Ran more than once", rerunCounts.values.reduce(0, +)),
+            formatCountLine("Ran more than once", rerunCounts.values.reduce(0, +)),
         ]
         let order: [RerunCause] = [.interrupted, .fault, .retried, .unexplained]
         for cause in order { if let count = rerunCounts[cause] { lines.append("  \(count) \(cause.text)") } }

@@ -76,7 +76,7 @@ actor DrillRunner {
     /// running.
     ///
     /// - Parameter stallTimeout: Stop waiting when no task has finished for this long.
-    func finish(stallTimeout: Duration) async throws -> DrillReport {
+    func waitForTasksAndBuildReport(stallTimeout: Duration) async throws -> DrillReport {
         var last = (count: record.unfinished.count, at: ContinuousClock.now)
         while last.count > 0, ContinuousClock.now - last.at < stallTimeout {
             try await pollTasks(record.unfinished, on: nodes.randomElement().map { [$0] } ?? [])
@@ -113,13 +113,14 @@ actor DrillRunner {
         for node in try faults.home.requireState().nodes where only == nil || node.processStatus == only {
             switch node.processStatus {
             case .running: break
-            case .paused: _ = try await faults.resume(node.index)
-            case .killed, .stopped: _ = try await faults.start(node.index)
+            case .paused: _ = try await faults.resumeNode(node.index)
+            case .killed, .stopped: _ = try await faults.startNode(node.index)
             case .exited:
                 record.unexpectedExits.append(node.name)
                 await logEvent(
-                    "          \(node.name) exited unexpectedly; last log lines:\n" + logExcerpt(of: logPath(node), 5))
-                _ = try await faults.start(node.index)
+                    "          \(node.name) exited unexpectedly; last log lines:\n"
+                        + logExcerpt(of: logPath(node), lineCount: 5))
+                _ = try await faults.startNode(node.index)
             }
         }
     }
@@ -160,7 +161,7 @@ actor DrillRunner {
 
     private func submit(_ tasks: [SubmissionDocument], to node: LocalClusterState.Node) async throws -> [TaskID] {
         let count = tasks.count
-        let body = JSONWriter.bytes(of: tasks)
+        let body = JSONWriter.encodedBytes(of: tasks)
         let now = Timestamp.now
         let response: ClusterClient.Response
         do {
@@ -183,7 +184,7 @@ actor DrillRunner {
             return []
         }
         var ids: [TaskID] = []
-        for result in try response.document(as: BatchDocument.self).results {
+        for result in try response.decodeSuccessBody(as: BatchDocument.self).results {
             switch result {
             case .accepted(let id): ids.append(id)
             case .rejected(let problem) where problem.status == 504: record.indeterminate += 1
@@ -220,8 +221,8 @@ actor DrillRunner {
             return false
         }
         guard response.status == 200 else { return false }
-        let document = try response.document(as: TaskDocument.self)
-        record.tasks[id]?.record(document)
+        let document = try response.decodeSuccessBody(as: TaskDocument.self)
+        record.tasks[id]?.recordPolledState(document)
         return isFinalStatus(document.status)
     }
 
@@ -266,7 +267,7 @@ actor DrillRunner {
         let burst = try await submit(max(1, Int(size)), to: node)
         try await sleepUnlessStopped(for: .milliseconds(100))
         let urgent = try await submit(probeTasks, to: node)
-        let at = Timestamp(try await faults.kill(node.index).at)
+        let at = Timestamp(try await faults.killNode(node.index).at)
         let faultIndex = record.faults.count
         record.faults.append(DrillRecord.Fault(node: node.name, at: at, isKill: true, burst: burst, probes: urgent))
         let killed = ContinuousClock.now
@@ -279,7 +280,7 @@ actor DrillRunner {
             // Wait even if the drill is over, because a node that restarts too early causes no failover.
             try await Task.sleep(for: .milliseconds(50))
         }
-        _ = try await faults.start(node.index)
+        _ = try await faults.startNode(node.index)
         record.faults[faultIndex].recoveredAt = .now
         await logEvent("\(formatDuration(ContinuousClock.now - startTime).leftPadded(8))  restarted \(node.name)")
     }
@@ -290,26 +291,28 @@ actor DrillRunner {
         guard !others.nodes.isEmpty else { return nil }
         let response: ClusterClient.Response
         do {
-            response = try await others.firstResponse("/api/cluster") { $0.status == 200 }
+            response = try await others.fetchFirstAcceptableResponse("/api/cluster") { $0.status == 200 }
         } catch let failure as CommandFailure where failure.code == 2 {
             return nil
         }
         guard response.status == 200 else { return nil }
-        return try response.document(as: ClusterDocument.self).failovers.filter { $0.from == node && $0.at >= time }
-            .map(\.at).min()
+        return try response.decodeSuccessBody(as: ClusterDocument.self).failovers.filter {
+            $0.from == node && $0.at >= time
+        }
+        .map(\.at).min()
     }
 
     private func pauseAndResume(
         _ node: LocalClusterState.Node, for time: Duration, since startTime: ContinuousClock.Instant
     ) async throws {
-        _ = try await faults.pause(node.index)
+        _ = try await faults.pauseNode(node.index)
         let faultIndex = record.faults.count
         record.faults.append(DrillRecord.Fault(node: node.name, at: .now, isKill: false))
         await logEvent(
             "\(formatDuration(ContinuousClock.now - startTime).leftPadded(8))  paused \(node.name) for \(formatDuration(time))"
         )
         try await Task.sleep(for: time)
-        _ = try await faults.resume(node.index)
+        _ = try await faults.resumeNode(node.index)
         record.faults[faultIndex].recoveredAt = .now
     }
 }

@@ -14,40 +14,41 @@ package struct LaunchError: Error, CustomStringConvertible {
 func launchDetached(
     _ executable: String, _ arguments: [String], environment: [String: String], log: String
 ) throws(LaunchError) -> ProcessIdentity {
-    func check(_ code: Int32) throws(LaunchError) {
+    func throwIfNonzero(errorCode code: Int32) throws(LaunchError) {
         if code != 0 { throw LaunchError(executable: executable, reason: String(cString: strerror(code))) }
     }
 
     var actions = posix_spawn_file_actions_t()
-    try check(posix_spawn_file_actions_init(&actions))
+    try throwIfNonzero(errorCode: posix_spawn_file_actions_init(&actions))
     defer { posix_spawn_file_actions_destroy(&actions) }
-    try check(posix_spawn_file_actions_addopen(&actions, 0, "/dev/null", O_RDONLY, 0))
-    try check(posix_spawn_file_actions_addopen(&actions, 1, log, O_WRONLY | O_CREAT | O_APPEND, 0o644))
-    try check(posix_spawn_file_actions_adddup2(&actions, 1, 2))
+    try throwIfNonzero(errorCode: posix_spawn_file_actions_addopen(&actions, 0, "/dev/null", O_RDONLY, 0))
+    try throwIfNonzero(
+        errorCode: posix_spawn_file_actions_addopen(&actions, 1, log, O_WRONLY | O_CREAT | O_APPEND, 0o644))
+    try throwIfNonzero(errorCode: posix_spawn_file_actions_adddup2(&actions, 1, 2))
     // Descriptors inherited from a shell lack close-on-exec. Any descriptor opened concurrently with this loop has the
     // flag.
     for descriptor in try openDescriptors() where descriptor > 2 {
-        try check(posix_spawn_file_actions_addclose(&actions, descriptor))
+        try throwIfNonzero(errorCode: posix_spawn_file_actions_addclose(&actions, descriptor))
     }
 
     var attributes = posix_spawnattr_t()
-    try check(posix_spawnattr_init(&attributes))
+    try throwIfNonzero(errorCode: posix_spawnattr_init(&attributes))
     defer { posix_spawnattr_destroy(&attributes) }
     var none = sigset_t()
     var all = sigset_t()
     sigemptyset(&none)
     sigfillset(&all)
-    try check(posix_spawnattr_setsigmask(&attributes, &none))
-    try check(posix_spawnattr_setsigdefault(&attributes, &all))
+    try throwIfNonzero(errorCode: posix_spawnattr_setsigmask(&attributes, &none))
+    try throwIfNonzero(errorCode: posix_spawnattr_setsigdefault(&attributes, &all))
     let flags = newSessionFlag | Int16(POSIX_SPAWN_SETSIGMASK) | Int16(POSIX_SPAWN_SETSIGDEF)
-    try check(posix_spawnattr_setflags(&attributes, flags))
+    try throwIfNonzero(errorCode: posix_spawnattr_setflags(&attributes, flags))
 
     var pid: pid_t = 0
     let pairs = environment.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
     let code = withCStrings([executable] + arguments) { arguments in
         withCStrings(pairs) { pairs in posix_spawn(&pid, executable, &actions, &attributes, arguments, pairs) }
     }
-    try check(code)
+    try throwIfNonzero(errorCode: code)
     // A child that has already exited remains in the process table as a zombie, so this lookup still succeeds.
     guard let identity = ProcessIdentity(pid: pid) else {
         throw LaunchError(executable: executable, reason: "cannot read /proc/\(pid)")

@@ -67,7 +67,7 @@ package struct LocalClusterDirectory: Sendable {
             throw CommandFailure("cannot create \(secretsFile): \(String(cString: strerror(errno)))")
         }
         let file = FileHandle(fileDescriptor: descriptor, closeOnDealloc: true)
-        try file.write(contentsOf: Data((WebhookSecrets.random() + "\n").utf8))
+        try file.write(contentsOf: Data((WebhookSecrets.generateSecret() + "\n").utf8))
         return true
     }
 

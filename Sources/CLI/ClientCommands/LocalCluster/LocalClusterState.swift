@@ -94,14 +94,14 @@ extension LocalClusterState.Node {
 extension LocalClusterState.Node.ProcessStatus {
     /// Describes the status for display, such as `killed 3s ago`.
     func text(at now: Date) -> String {
-        func agoSuffix(_ date: Date?) -> String {
+        func elapsedTimeSuffix(since date: Date?) -> String {
             date.map { " " + formatAge(now.timeIntervalSince($0)) + " ago" } ?? ""
         }
         switch self {
         case .running: return "running"
-        case .paused(let since): return "paused" + agoSuffix(since)
-        case .killed(let at): return "killed" + agoSuffix(at)
-        case .stopped(let at): return "stopped" + agoSuffix(at)
+        case .paused(let since): return "paused" + elapsedTimeSuffix(since: since)
+        case .killed(let at): return "killed" + elapsedTimeSuffix(since: at)
+        case .stopped(let at): return "stopped" + elapsedTimeSuffix(since: at)
         case .exited: return "exited"
         }
     }

@@ -6,9 +6,9 @@ struct LocalFaultInjector {
     let home: LocalClusterDirectory
 
     /// Sends SIGKILL and waits for the process to exit. Returns the node and the time at which the signal was sent.
-    func kill(_ index: Int) async throws -> (node: LocalClusterState.Node, at: Date) {
+    func killNode(_ index: Int) async throws -> (node: LocalClusterState.Node, at: Date) {
         try await updateNode(index) { node in
-            guard let process = node.process, process.signal(SIGKILL) else { throw Self.notRunningError(node) }
+            guard let process = node.process, process.sendSignal(SIGKILL) else { throw Self.notRunningError(node) }
             let at = Date.now
             guard try await process.waitForExit(within: .seconds(5)) else {
                 throw CommandFailure("\(node.name) (PID \(process.pid)) is still running 5s after SIGKILL")
@@ -19,19 +19,19 @@ struct LocalFaultInjector {
     }
 
     /// Suspends the node's process with SIGSTOP.
-    func pause(_ index: Int) async throws -> LocalClusterState.Node {
+    func pauseNode(_ index: Int) async throws -> LocalClusterState.Node {
         try await updateNode(index) { node in
             if case .paused = node.processStatus { throw CommandFailure("\(node.name) is already paused") }
-            guard let process = node.process, process.signal(SIGSTOP) else { throw Self.notRunningError(node) }
+            guard let process = node.process, process.sendSignal(SIGSTOP) else { throw Self.notRunningError(node) }
             node.lastAction = LocalClusterState.Action(kind: .paused, at: .now)
             return node
         }
     }
 
     /// Resumes the node's process with SIGCONT. Returns the node and the time at which it was paused.
-    func resume(_ index: Int) async throws -> (node: LocalClusterState.Node, since: Date?) {
+    func resumeNode(_ index: Int) async throws -> (node: LocalClusterState.Node, since: Date?) {
         try await updateNode(index) { node in
-            guard case .paused(let since) = node.processStatus, node.process?.signal(SIGCONT) == true else {
+            guard case .paused(let since) = node.processStatus, node.process?.sendSignal(SIGCONT) == true else {
                 throw CommandFailure("\(node.name) is not paused (\(node.processStatus.text(at: .now)))")
             }
             node.lastAction = nil
@@ -40,7 +40,7 @@ struct LocalFaultInjector {
     }
 
     /// Starts a node that is not running, with its previous directory and ports.
-    func start(_ index: Int) async throws -> LocalClusterState.Node {
+    func startNode(_ index: Int) async throws -> LocalClusterState.Node {
         try await home.withLock {
             var state = try home.requireState()
             var node = try home.requireNode(index, in: state)

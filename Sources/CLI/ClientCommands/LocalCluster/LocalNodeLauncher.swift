@@ -104,10 +104,10 @@ struct LocalNodeLauncher {
         let ready = try await pollUntil(within: timeout, every: .milliseconds(50)) {
             for node in waiting where node.process?.isAlive != true {
                 throw CommandFailure(
-                    "\(node.name) exited during startup:\n" + logExcerpt(of: home.logFile(of: node), 10))
+                    "\(node.name) exited during startup:\n" + logExcerpt(of: home.logFile(of: node), lineCount: 10))
             }
             var notReady: [LocalClusterState.Node] = []
-            for node in waiting where await !ClusterClient.isReady(node.url) { notReady.append(node) }
+            for node in waiting where await !ClusterClient.isNodeReady(node.url) { notReady.append(node) }
             waiting = notReady
             await progress(nodes.count - waiting.count)
             return waiting.isEmpty
@@ -117,7 +117,7 @@ struct LocalNodeLauncher {
         var reasons: [String] = []
         for node in waiting {
             let reason = await ClusterClient.notReadyReason(of: node.url)
-            reasons.append(reason ?? "\(node.name):\n" + logExcerpt(of: home.logFile(of: node), 5))
+            reasons.append(reason ?? "\(node.name):\n" + logExcerpt(of: home.logFile(of: node), lineCount: 5))
         }
         throw CommandFailure(
             "\(names) did not become ready within \(timeout.argumentText):\n" + reasons.joined(separator: "\n"))

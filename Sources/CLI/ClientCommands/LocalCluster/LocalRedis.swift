@@ -78,9 +78,9 @@ struct LocalRedis {
             return isListening(process, on: port, password: password)
         }
         guard isResponding, process.isAlive else {
-            process.signal(SIGKILL)
+            process.sendSignal(SIGKILL)
             throw CommandFailure(
-                "Redis failed to start on port \(port); its log ends with:\n" + logExcerpt(of: log, 10))
+                "Redis failed to start on port \(port); its log ends with:\n" + logExcerpt(of: log, lineCount: 10))
         }
         if !startsWithAOF { _ = sendRedisCommand(port, "CONFIG SET appendonly yes") }
         return process
@@ -127,7 +127,7 @@ func findExecutable(_ name: String) -> String? {
 }
 
 /// Returns the last lines of a log file, indented for use in an error message.
-func logExcerpt(of path: String, _ count: Int) -> String {
+func logExcerpt(of path: String, lineCount count: Int) -> String {
     // Dropped: the returned text reports that the file is unreadable.
     guard let text = try? String(contentsOfFile: path, encoding: .utf8), !text.isEmpty else {
         return "  (\(path) is empty or unreadable)"

@@ -38,7 +38,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
 
     /// Sends a signal. Returns false if the process has exited or may not be signalled.
     @discardableResult
-    func signal(_ number: Int32) -> Bool {
+    func sendSignal(_ number: Int32) -> Bool {
         isAlive && kill(pid, number) == 0
     }
 
@@ -56,11 +56,11 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
         _ = waitpid(pid, &status, WNOHANG)
     }
 
-    private static var currentBootID: String? { contents(of: "/proc/sys/kernel/random/boot_id")?.trimmed }
+    private static var currentBootID: String? { readFile(at: "/proc/sys/kernel/random/boot_id")?.trimmed }
 
     private static func readStatus(of pid: Int32) -> (letter: Character, startTicks: UInt64)? {
         // The program name is in parentheses and may contain any character, so parse from the last parenthesis.
-        guard let text = contents(of: "/proc/\(pid)/stat"), let parenthesis = text.lastIndex(of: ")") else {
+        guard let text = readFile(at: "/proc/\(pid)/stat"), let parenthesis = text.lastIndex(of: ")") else {
             return nil
         }
         let fields = text[text.index(after: parenthesis)...].split(separator: " ")
@@ -68,7 +68,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
         return (letter, ticks)
     }
 
-    private static func contents(of path: String) -> String? {
+    private static func readFile(at path: String) -> String? {
         try? String(contentsOfFile: path, encoding: .utf8)  // Dropped: the process has exited.
     }
 }

@@ -54,7 +54,7 @@ struct JSONLogLine {
     private static func encodedLength(of scalar: Unicode.Scalar) -> Int {
         switch scalar {
         case "\"", "\\", "\u{08}", "\t", "\n", "\u{0C}", "\r": 2
-        default: ControlCharacters.contains(scalar) ? 6 : UTF8.width(scalar)
+        default: ControlCharacters.isControlCharacter(scalar) ? 6 : UTF8.width(scalar)
         }
     }
 }

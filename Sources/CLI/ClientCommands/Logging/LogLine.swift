@@ -40,12 +40,12 @@ struct LogLine {
         extraFields = Self.sortedForDisplay(
             fields.map { key, value in
                 if case .string(let text) = value { return (key, text) }
-                return (key, String(decoding: JSONWriter.bytes(of: value), as: UTF8.self))
+                return (key, String(decoding: JSONWriter.encodedBytes(of: value), as: UTF8.self))
             })
     }
 
     /// Formats the event as one line, unless the message or a value has several. Control characters are escaped.
-    func text(terminal: Terminal) -> String {
+    func formattedText(terminal: Terminal) -> String {
         let name = level.padding(toLength: 8, withPad: " ", startingAt: 0)
         let fields = extraFields.map { " " + terminal.colorize("\($0.key)=", .gray) + Self.quotedIfNeeded($0.value) }
             .joined()

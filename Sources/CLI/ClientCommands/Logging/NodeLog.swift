@@ -51,7 +51,7 @@ package struct NodeLogHandler: LogHandler {
         }
         let message = "\(event.message)"
         if let terminal {
-            write(LogLine(at: .now, event.level, message, node: node, fields).text(terminal: terminal) + "\n")
+            write(LogLine(at: .now, event.level, message, node: node, fields).formattedText(terminal: terminal) + "\n")
         } else {
             write(JSONLogLine(at: .now, event.level, message, node: node, fields).text)
         }

@@ -31,12 +31,14 @@ struct TopDocument: Encodable {
             for (column, cell) in zip(table.columns, cells[name] ?? []) {
                 if let key = column.key { row[key] = Value(cell.sortValue) }
             }
-            return row.merging(Self.details(of: name, by: grouping, in: history.last)) { $1 }
+            return row.merging(Self.detailFields(ofRow: name, by: grouping, in: history.last)) { $1 }
         }
     }
 
     /// Returns the values that the table shows as text or merges into another column.
-    private static func details(of name: String, by grouping: TopGrouping, in sample: TopSample?) -> [String: Value] {
+    private static func detailFields(ofRow name: String, by grouping: TopGrouping, in sample: TopSample?) -> [String:
+        Value]
+    {
         switch grouping {
         case .type:
             return [:]

@@ -44,7 +44,7 @@ struct TopHistory: Sendable {
 
     /// Returns the growth per second of one of a node's counters, or nil if it is not known yet. Counters reset when
     /// the node restarts.
-    func rate(of node: String, _ count: (MemberDocument) -> UInt64?) -> Double? {
+    func ratePerSecond(ofNode node: String, _ count: (MemberDocument) -> UInt64?) -> Double? {
         guard let last, let member = last.cluster.members.first(where: { $0.name == node }), let now = count(member)
         else {
             return nil
@@ -61,7 +61,7 @@ struct TopHistory: Sendable {
     /// The number of tasks that complete or fail per second in the whole cluster.
     var completionRate: Double? {
         let rates = (last?.cluster.members ?? []).compactMap { member in
-            rate(of: member.name) { finishedCount($0.completed, $0.failed) }
+            ratePerSecond(ofNode: member.name) { finishedCount($0.completed, $0.failed) }
         }
         return rates.isEmpty ? nil : rates.reduce(0, +)
     }

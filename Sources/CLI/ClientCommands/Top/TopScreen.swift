@@ -30,7 +30,7 @@ struct TopScreen {
     /// The width of the mark and the selection pointer before each row.
     private static let gutterWidth = 2
 
-    mutating func lines(_ state: inout TopState) -> [String] {
+    mutating func renderLines(_ state: inout TopState) -> [String] {
         var lines = headerLines(state)
         let bottom = footerLine(state)
         switch state.layer.page {
@@ -43,7 +43,8 @@ struct TopScreen {
         case .task:
             lines += scrolledLines(data.details ?? ["Loading..."], &state, availableLines: height - lines.count - 1)
         case .help:
-            lines += scrolledLines(Self.helpLines(state.allowsWrites), &state, availableLines: height - lines.count - 1)
+            lines += scrolledLines(
+                Self.helpLines(mayWrite: state.allowsWrites), &state, availableLines: height - lines.count - 1)
         }
         lines = Array(lines.prefix(height - 1))
         lines += Array(repeating: "", count: height - 1 - lines.count)
@@ -104,7 +105,7 @@ struct TopScreen {
                 next += " " + terminal.colorize("\(label) \(ApusClientCommands.formatAge(seconds))", color)
             }
             let rest = sorted.count - position
-            if ScreenText.width(text) + ScreenText.width(next) + 14 > width, rest > 1 {
+            if ScreenText.displayWidth(of: text) + ScreenText.displayWidth(of: next) + 14 > width, rest > 1 {
                 return text + "and \(rest) more"
             }
             text += next + "  "
@@ -173,7 +174,7 @@ struct TopScreen {
     private func tableLines(_ table: TopTable, _ state: inout TopState, availableLines: Int) -> [String] {
         var table = table
         let isEmpty = table.rows.isEmpty
-        table.filter(state.layer.filter)
+        table.keepRows(containing: state.layer.filter)
         state.height = availableLines - 1
         (state.columnCount, state.defaultSortColumn) = (table.columns.count, table.defaultSortColumn)
         let sorting = state.sorting
@@ -225,7 +226,7 @@ struct TopScreen {
         return Array(lines.dropFirst(state.layer.scroll).prefix(availableLines))
     }
 
-    static func helpLines(_ mayWrite: Bool) -> [String] {
+    static func helpLines(mayWrite: Bool) -> [String] {
         [
             "1 2 3 4     Show types, queues, nodes or failed tasks (also t u n f, Tab)",
             "↑ ↓ j k     Select a row (also PgUp, PgDn, Home, End); Esc deselects",

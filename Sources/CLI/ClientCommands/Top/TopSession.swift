@@ -49,7 +49,7 @@ struct TopSession {
         let tasks = [
             Task { await refreshTrigger.run() },
             Task { [client] in await Self.runFetchLoop(client, refreshTrigger, fetchTarget, input) },
-            Task { while await Task.pause(for: .seconds(1)) { input.yield(.tick) } },
+            Task { while await Task.sleepUntilElapsedOrCancelled(for: .seconds(1)) { input.yield(.tick) } },
         ]
         defer { for task in tasks { task.cancel() } }
 
@@ -109,7 +109,7 @@ struct TopSession {
         data.now = Self.now
         if !state.isPaused { data.date = Date.now.timeIntervalSince1970 }
         var screen = TopScreen(data: data, terminal: Terminal(descriptor: STDOUT_FILENO))
-        AlternateScreen.drawFrame(screen.lines(&state))
+        AlternateScreen.drawFrame(screen.renderLines(&state))
     }
 
     /// Starts dispatch sources for keyboard input and window resizes.
@@ -142,8 +142,9 @@ struct TopSession {
             let (page, isPaused) = fetchTarget.value
             do {
                 switch page {
-                case .tasks(let scope): input.yield(.tasks(try await scope.fetch(client), page))
-                case .task(let id): input.yield(.details(try await TopTaskDetails.fetch(client, id), page))
+                case .tasks(let scope): input.yield(.tasks(try await scope.fetchTasks(client), page))
+                case .task(let id):
+                    input.yield(.details(try await TopTaskDetails.fetchAndRenderLines(client, id), page))
                 case .table, .help: break
                 }
                 if !isPaused { input.yield(.sample(try await TopSample.fetch(client, at: now), at: now)) }
@@ -152,7 +153,7 @@ struct TopSession {
                 input.yield(.problem("\(error)"))
             }
             // Limit the request rate during a burst of cluster events.
-            guard await Task.pause(for: .milliseconds(100)) else { return }
+            guard await Task.sleepUntilElapsedOrCancelled(for: .milliseconds(100)) else { return }
         }
     }
 }

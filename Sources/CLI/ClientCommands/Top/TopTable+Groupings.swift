@@ -21,9 +21,11 @@ extension TopTable {
 
     private init(types history: TopHistory) {
         columns = [
-            .name("TYPE"), .number("RUNS/S", 7, key: "runs_per_second"), .number("BUSY", 5, key: "running"),
-            .bar("SLOT TIME", dropPriority: 1, key: "slot_time_share"), .number("P95 WAIT", 9, key: "p95_wait_seconds"),
-            .number("P95 RUN", 8, key: "p95_run_seconds"), .number("FAILED", 7, key: "failure_share"),
+            .nameColumn("TYPE"), .numberColumn("RUNS/S", 7, key: "runs_per_second"),
+            .numberColumn("BUSY", 5, key: "running"),
+            .barColumn("SLOT TIME", dropPriority: 1, key: "slot_time_share"),
+            .numberColumn("P95 WAIT", 9, key: "p95_wait_seconds"),
+            .numberColumn("P95 RUN", 8, key: "p95_run_seconds"), .numberColumn("FAILED", 7, key: "failure_share"),
         ]
         defaultSortColumn = 3
         guard let sample = history.last else {
@@ -43,10 +45,11 @@ extension TopTable {
             return Row(
                 name: type.name,
                 cells: [
-                    .text(type.name), .rate(rate), .count(running),
-                    Cell(content: .bar(share ?? 0), sortValue: share ?? 0, color: .cyan), .time(recent?.wait.p95),
-                    .time(recent?.run.p95),
-                    .text(
+                    .textCell(type.name), .rateCell(rate), .countCell(running),
+                    Cell(content: .bar(share ?? 0), sortValue: share ?? 0, color: .cyan),
+                    .durationCell(recent?.wait.p95),
+                    .durationCell(recent?.run.p95),
+                    .textCell(
                         failed.map { String(format: "%.1f%%", $0 * 100) } ?? "-", order: failed,
                         failed ?? 0 > 0.1 ? .red : nil),
                 ])
@@ -55,12 +58,12 @@ extension TopTable {
 
     private init(queues sample: TopSample?) {
         columns = [
-            .name("QUEUE"), .number("MAX WAIT", 9), .number("READY", 6, key: "ready"),
-            .number("BUSY", 5, key: "running"),
-            .number("IN/S", 6, dropPriority: 2, key: "arrivals_per_second"),
-            .number("OUT/S", 6, dropPriority: 1, key: "finished_per_second"),
-            .number("P95 WAIT", 9, key: "p95_wait_seconds"),
-            .number("P95 RUN", 8, key: "p95_run_seconds"),
+            .nameColumn("QUEUE"), .numberColumn("MAX WAIT", 9), .numberColumn("READY", 6, key: "ready"),
+            .numberColumn("BUSY", 5, key: "running"),
+            .numberColumn("IN/S", 6, dropPriority: 2, key: "arrivals_per_second"),
+            .numberColumn("OUT/S", 6, dropPriority: 1, key: "finished_per_second"),
+            .numberColumn("P95 WAIT", 9, key: "p95_wait_seconds"),
+            .numberColumn("P95 RUN", 8, key: "p95_run_seconds"),
         ]
         defaultSortColumn = 1
         // Count busy slots, because a queue's own count includes tasks that a node has leased but not started.
@@ -68,44 +71,48 @@ extension TopTable {
             (sample?.workers.nodes ?? []).flatMap(\.slots).compactMap { $0.queue.map { ($0, 1) } }, uniquingKeysWith: +)
         rows = (sample?.queues ?? []).map { queue in
             let wait: Cell =
-                queue.settings.isPaused ? .text("paused", order: -1, .yellow) : .time(queue.oldestAgeSeconds)
+                queue.settings.isPaused
+                ? .textCell("paused", order: -1, .yellow) : .durationCell(queue.oldestAgeSeconds)
             return Row(
                 name: queue.name,
                 cells: [
-                    .text(queue.name), wait, .count(queue.depth["pending"]), .count(busy[queue.name] ?? 0),
-                    .rate(queue.recent.arrivalRate), .rate(queue.recent.completionRate), .time(queue.recent.wait.p95),
-                    .time(queue.recent.run.p95),
+                    .textCell(queue.name), wait, .countCell(queue.depth["pending"]), .countCell(busy[queue.name] ?? 0),
+                    .rateCell(queue.recent.arrivalRate), .rateCell(queue.recent.completionRate),
+                    .durationCell(queue.recent.wait.p95),
+                    .durationCell(queue.recent.run.p95),
                 ])
         }
     }
 
     private init(nodes history: TopHistory) {
         columns = [
-            .name("NODE"), .text("STATE", 9...9),
-            .bar("SLOTS"), .number("BUSY", 6, key: "running"), .number("OUT/S", 6, key: "finished_per_second"),
-            .number("READY", 6, key: "ready"), .number("UNFINISHED", 11, key: "unfinished"),
-            .number("STOLEN/S", 9, dropPriority: 1, key: "stolen_per_second"),
-            .number("JOURNAL", 8, dropPriority: 2, key: "journal_bytes"),
+            .nameColumn("NODE"), .textColumn("STATE", 9...9),
+            .barColumn("SLOTS"), .numberColumn("BUSY", 6, key: "running"),
+            .numberColumn("OUT/S", 6, key: "finished_per_second"),
+            .numberColumn("READY", 6, key: "ready"), .numberColumn("UNFINISHED", 11, key: "unfinished"),
+            .numberColumn("STOLEN/S", 9, dropPriority: 1, key: "stolen_per_second"),
+            .numberColumn("JOURNAL", 8, dropPriority: 2, key: "journal_bytes"),
         ]
         defaultSortColumn = 0
         rows = (history.last?.cluster.members ?? []).filter { $0.state != "left" }.map { member in
             let isReporting = member.busy != nil
             let (state, color) = member.displayState
-            let finishRate = history.rate(of: member.name) { member in
+            let finishRate = history.ratePerSecond(ofNode: member.name) { member in
                 member.completed.map { $0 &+ (member.failed ?? 0) }
             }
             return Row(
                 name: member.name,
                 cells: [
-                    .text(member.name), .text(state, order: nil, color),
+                    .textCell(member.name), .textCell(state, order: nil, color),
                     Cell(
                         content: .slots(member.busy ?? 0, of: isReporting ? member.slots : 0),
                         sortValue: member.busy.map { Double($0) / Double(max(1, member.slots)) }, color: .cyan),
-                    .text(member.busy.map { "\($0)/\(member.slots)" } ?? "-", order: member.busy.map { Double($0) }),
-                    .rate(finishRate), .count(isReporting ? member.load.ready : nil),
-                    .count(isReporting ? member.load.open : nil),
-                    .rate(isReporting ? history.rate(of: member.name, \.stolen) : nil),
-                    .text(
+                    .textCell(
+                        member.busy.map { "\($0)/\(member.slots)" } ?? "-", order: member.busy.map { Double($0) }),
+                    .rateCell(finishRate), .countCell(isReporting ? member.load.ready : nil),
+                    .countCell(isReporting ? member.load.open : nil),
+                    .rateCell(isReporting ? history.ratePerSecond(ofNode: member.name, \.stolen) : nil),
+                    .textCell(
                         member.disk.map { formatBytes($0.journalBytes) } ?? "-",
                         order: member.disk.map { Double($0.journalBytes) }, member.disk?.isFull == true ? .red : nil),
                 ])

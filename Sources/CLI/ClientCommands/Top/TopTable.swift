@@ -16,12 +16,12 @@ struct TopTable {
         /// The field that holds the column's numeric value in `--json`. Nil if there is none.
         var key: String?
 
-        static func name(_ title: String) -> Column {
-            text(title, 10...40)
+        static func nameColumn(_ title: String) -> Column {
+            textColumn(title, 10...40)
         }
 
         /// Creates a text column that grows within `width` to fit its longest value.
-        static func text(_ title: String, _ width: ClosedRange<Int>, dropPriority: Int = 0) -> Column {
+        static func textColumn(_ title: String, _ width: ClosedRange<Int>, dropPriority: Int = 0) -> Column {
             Column(
                 title: title, minWidth: width.lowerBound, maxWidth: width.upperBound, isRightAligned: false,
                 isAscending: true,
@@ -29,13 +29,15 @@ struct TopTable {
         }
 
         /// Creates a column for the time since an event, which sorts the newest first.
-        static func ago(_ title: String) -> Column { Column(title: title, minWidth: 7, maxWidth: 7, isAscending: true) }
+        static func elapsedTimeColumn(_ title: String) -> Column {
+            Column(title: title, minWidth: 7, maxWidth: 7, isAscending: true)
+        }
 
-        static func number(_ title: String, _ width: Int, dropPriority: Int = 0, key: String? = nil) -> Column {
+        static func numberColumn(_ title: String, _ width: Int, dropPriority: Int = 0, key: String? = nil) -> Column {
             Column(title: title, minWidth: width, maxWidth: width, dropPriority: dropPriority, key: key)
         }
 
-        static func bar(_ title: String, dropPriority: Int = 0, key: String? = nil) -> Column {
+        static func barColumn(_ title: String, dropPriority: Int = 0, key: String? = nil) -> Column {
             Column(
                 title: title, minWidth: title.count + 1, maxWidth: 32, isRightAligned: false,
                 dropPriority: dropPriority, key: key)
@@ -65,21 +67,23 @@ struct TopTable {
         var sortValue: Double?
         var color: Terminal.Color?
 
-        static func text(_ text: String, order: Double? = nil, _ color: Terminal.Color? = nil) -> Cell {
+        static func textCell(_ text: String, order: Double? = nil, _ color: Terminal.Color? = nil) -> Cell {
             Cell(content: .text(text), sortValue: order, color: color)
         }
 
-        static func count(_ count: (some BinaryInteger)?) -> Cell {
-            .text(count.map(formatCount) ?? "-", order: count.map { Double($0) })
+        static func countCell(_ count: (some BinaryInteger)?) -> Cell {
+            .textCell(count.map(formatCount) ?? "-", order: count.map { Double($0) })
         }
 
-        static func rate(_ rate: Double?) -> Cell {
-            .text(
+        static func rateCell(_ rate: Double?) -> Cell {
+            .textCell(
                 rate.map { $0 < 99.95 ? String(format: "%.1f", $0) : formatCount(Int($0.rounded())) } ?? "-",
                 order: rate)
         }
 
-        static func time(_ seconds: Double?) -> Cell { .text(seconds.map(formatShortDuration) ?? "-", order: seconds) }
+        static func durationCell(_ seconds: Double?) -> Cell {
+            .textCell(seconds.map(formatShortDuration) ?? "-", order: seconds)
+        }
     }
 
     struct Row: Equatable {
@@ -94,7 +98,7 @@ struct TopTable {
     var defaultSortColumn: Int
 
     /// Keeps only the rows in which a cell contains `text`, ignoring case.
-    mutating func filter(_ text: String) {
+    mutating func keepRows(containing text: String) {
         guard !text.isEmpty else { return }
         rows.removeAll { row in !row.cells.contains { $0.content.text.localizedCaseInsensitiveContains(text) } }
     }
@@ -166,7 +170,7 @@ struct TopTable {
     private func preferredWidth(of column: Int) -> Int {
         let texts = rows.map { row -> Int in
             switch row.cells[column].content {
-            case .text(let text), .id(let text): ScreenText.width(text)
+            case .text(let text), .id(let text): ScreenText.displayWidth(of: text)
             case .bar, .slots: .max
             }
         }
@@ -182,7 +186,7 @@ struct TopTable {
             var title = columns[column].title
             if column == sorted {
                 // If the title fills the column, the arrow replaces its last letter so that the width does not change.
-                title = ScreenText.width(title) < width ? title : String(title.dropLast())
+                title = ScreenText.displayWidth(of: title) < width ? title : String(title.dropLast())
                 title += isAscending ? "▴" : "▾"
             }
             let text = ScreenText.paddedOrTruncated(title, to: width, isRightAligned: columns[column].isRightAligned)

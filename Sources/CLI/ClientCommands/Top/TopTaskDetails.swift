@@ -5,16 +5,16 @@ import Foundation
 
 /// The page of `top` that shows the details of one task.
 enum TopTaskDetails {
-    static func fetch(_ client: WatchClient, _ id: TaskID) async throws -> [String] {
+    static func fetchAndRenderLines(_ client: WatchClient, _ id: TaskID) async throws -> [String] {
         async let diagnosis = client.get("/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
         async let events = client.get("/api/tasks/\(id)/events", as: TaskEventsDocument.self)
         let task = try await client.get("/api/tasks/\(id)", as: TaskDocument.self)
         // Dropped: the page omits these sections if the task's owner is unreachable.
-        return lines(task, try? await diagnosis, try? await events, terminal: Terminal(descriptor: STDOUT_FILENO))
+        return renderLines(task, try? await diagnosis, try? await events, terminal: Terminal(descriptor: STDOUT_FILENO))
     }
 
     /// Renders the page. `diagnosis` and `events` are nil if the task's owner is unreachable.
-    static func lines(
+    static func renderLines(
         _ task: TaskDocument, _ diagnosis: TaskExplanationDocument?, _ events: TaskEventsDocument?, terminal: Terminal
     )
         -> [String]
@@ -26,8 +26,8 @@ enum TopTaskDetails {
             lines += wordWrap(diagnosis.detail, width: plain.columns) + [""]
         }
         // A payload can be a megabyte long.
-        lines += TaskReport(task: task).lines(terminal: plain).map { truncateText($0, to: 2000) }
-        if let events { lines += [""] + EventsText(history: events).lines(terminal: plain) }
+        lines += TaskReport(task: task).renderLines(terminal: plain).map { truncateText($0, to: 2000) }
+        if let events { lines += [""] + EventsText(history: events).renderLines(terminal: plain) }
         return lines.map { escapeControlCharacters($0, lineEnd: " ") }
     }
 }

@@ -37,7 +37,7 @@ enum TopTaskScope: Hashable, Sendable {
     static let limit = 100
 
     /// Fetches the running tasks, followed by the newest tasks.
-    func fetch(_ client: WatchClient) async throws -> [TopTask] {
+    func fetchTasks(_ client: WatchClient) async throws -> [TopTask] {
         if case .node(let name) = self {
             let workers = try await client.get("/api/workers", as: WorkersDocument.self)
             return (workers.nodes.first { $0.node == name }?.slots ?? []).compactMap { TopTask($0, at: name) }
@@ -132,15 +132,17 @@ extension TopTable {
         // Slots do not report when a task was created, and may run tasks that other nodes own.
         let isSlots = if case .node = scope { true } else { false }
         columns = [
-            .text("TYPE", 10...30),
-            isFailed ? .ago("FAILED") : .text("STATUS", 10...10),
-            .text("QUEUE", 7...20, dropPriority: 2),
-            isFailed ? .number("ATTEMPTS", 9, dropPriority: 3) : isSlots ? .text("OWNER", 7...20) : .ago("AGE"),
-            .number("RUNTIME", 8), .text("NODE", 6...20, dropPriority: 1),
-            isFailed ? .text("ERROR", 30...200) : .text("ID", 9...36),
+            .textColumn("TYPE", 10...30),
+            isFailed ? .elapsedTimeColumn("FAILED") : .textColumn("STATUS", 10...10),
+            .textColumn("QUEUE", 7...20, dropPriority: 2),
+            isFailed
+                ? .numberColumn("ATTEMPTS", 9, dropPriority: 3)
+                : isSlots ? .textColumn("OWNER", 7...20) : .elapsedTimeColumn("AGE"),
+            .numberColumn("RUNTIME", 8), .textColumn("NODE", 6...20, dropPriority: 1),
+            isFailed ? .textColumn("ERROR", 30...200) : .textColumn("ID", 9...36),
         ]
         defaultSortColumn = 1
-        func ago(_ time: Timestamp?) -> Double? { time.map { max(0, now - Double($0.milliseconds) / 1000) } }
+        func secondsSince(_ time: Timestamp?) -> Double? { time.map { max(0, now - Double($0.milliseconds) / 1000) } }
         rows = tasks.enumerated().map { position, task in
             let runtime = task.startedAt.map { start in
                 max(
@@ -150,19 +152,20 @@ extension TopTable {
             return Row(
                 name: task.row,
                 cells: [
-                    .text(task.type),
+                    .textCell(task.type),
                     isFailed
-                        ? .time(ago(task.finishedAt))
-                        : .text(
+                        ? .durationCell(secondsSince(task.finishedAt))
+                        : .textCell(
                             task.status == "processing" ? "running" : task.status, order: Double(position),
                             TaskReport.color(forStatus: task.status)),
-                    .text(task.queue),
+                    .textCell(task.queue),
                     isFailed
-                        ? .count(task.attempts) : isSlots ? .text(task.owner ?? "-") : .time(ago(task.createdAt)),
-                    .time(runtime),
-                    .text(task.node ?? "-"),
+                        ? .countCell(task.attempts)
+                        : isSlots ? .textCell(task.owner ?? "-") : .durationCell(secondsSince(task.createdAt)),
+                    .durationCell(runtime),
+                    .textCell(task.node ?? "-"),
                     isFailed
-                        ? .text(task.error ?? "-")
+                        ? .textCell(task.error ?? "-")
                         : Cell(content: .id(task.id.description), sortValue: nil, color: .gray),
                 ])
         }

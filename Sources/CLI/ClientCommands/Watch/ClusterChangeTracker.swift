@@ -32,7 +32,7 @@ struct ClusterChangeTracker {
     /// - Parameters:
     ///   - cluster: The latest document, or nil if no node responded.
     ///   - now: The time given to events for which the cluster reports no time.
-    mutating func update(_ cluster: ClusterDocument?, at now: Timestamp) -> [Event] {
+    mutating func detectChanges(in cluster: ClusterDocument?, at now: Timestamp) -> [Event] {
         guard let cluster else {
             defer { isUnreachable = true }
             return isUnreachable || last == nil ? [] : [Event(at: now, text: "cluster is unreachable", color: .red)]
@@ -104,15 +104,15 @@ struct ClusterChangeTracker {
     /// Returns events for the phases of a failover that have not been reported yet.
     private mutating func failoverEvents(of failover: FailoverDocument, at now: Timestamp) -> [Event] {
         let name = "\(failover.ledger)/\(failover.term)"
-        func isNew(_ phase: String) -> Bool { reportedPhases.insert(name + phase).inserted }
+        func markReportedIfNew(phase: String) -> Bool { reportedPhases.insert(name + phase).inserted }
         guard failover.recovered > 0 else { return [] }
         let tasks = pluralize(failover.recovered, "task")
         var events: [Event] = []
-        if isNew("") {
+        if markReportedIfNew(phase: "") {
             events.append(
                 Event(at: failover.at, text: "failover: \(failover.to) took over \(tasks) from \(failover.from)"))
         }
-        if let start = failover.firstStart, isNew("start") {
+        if let start = failover.firstStart, markReportedIfNew(phase: "start") {
             var text = "work resumed"
             if let lastSeen = failover.lastHeard {
                 let downtime = Double(max(0, start.milliseconds - lastSeen.milliseconds)) / 1000
@@ -120,7 +120,7 @@ struct ClusterChangeTracker {
             }
             events.append(Event(at: start, text: text, color: .green))
         }
-        if failover.left == 0, isNew("end") {
+        if failover.left == 0, markReportedIfNew(phase: "end") {
             let rerunNote = failover.wasRunning.map { $0 == 0 ? "" : " (\(formatCount($0)) interrupted and run again)" }
             events.append(
                 Event(at: now, text: "\(tasks) from \(failover.from) finished\(rerunNote ?? "")", color: .green))

@@ -39,7 +39,7 @@ final class RefreshTrigger: Sendable {
 
     private func refreshPeriodically() async {
         // The pause returns false when the task is cancelled.
-        while await Task.pause(for: Self.interval) { requestRefresh() }
+        while await Task.sleepUntilElapsedOrCancelled(for: Self.interval) { requestRefresh() }
     }
 
     private func listenForEvents() async {
@@ -52,7 +52,7 @@ final class RefreshTrigger: Sendable {
                 requestRefresh()
                 if hasReceivedEvents { backoff = Self.initialBackoff }
             }
-            guard await Task.pause(for: backoff) else { return }
+            guard await Task.sleepUntilElapsedOrCancelled(for: backoff) else { return }
             backoff = min(backoff * 2, Self.maxBackoff)
         }
     }
@@ -64,7 +64,7 @@ final class RefreshTrigger: Sendable {
             group.addTask { await self.readEventStream(node, into: progress) }
             group.addTask {
                 // A hung node keeps its connections open but sends nothing.
-                while await Task.pause(for: Self.interval) {
+                while await Task.sleepUntilElapsedOrCancelled(for: Self.interval) {
                     if ContinuousClock.now - progress.lastReceivedAt > Self.idleTimeout { return }
                 }
             }

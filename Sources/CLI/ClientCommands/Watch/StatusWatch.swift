@@ -48,7 +48,7 @@ private actor AlertPoller {
             guard let node = await client.currentNode() else { continue }
             // Dropped: the previous alerts stay on screen until a request succeeds.
             if let alerts = try? await Alert.fetch(from: ClusterClient(nodes: [node])) { latest = alerts }
-        } while await Task.pause(for: Self.interval)
+        } while await Task.sleepUntilElapsedOrCancelled(for: Self.interval)
     }
 }
 
@@ -66,15 +66,15 @@ struct StatusPage {
         terminal.columns = max(1, columns - 1)
         let now = Timestamp(milliseconds: Int64(report.now.timeIntervalSince1970 * 1000))
         // Sort again, because a warning is reported late but with its start time.
-        events = (events + changeTracker.update(report.cluster, at: now)).sorted {
+        events = (events + changeTracker.detectChanges(in: report.cluster, at: now)).sorted {
             $0.at.milliseconds < $1.at.milliseconds
         }
-        var lines = report.lines(isWide: isWide, terminal: terminal)
+        var lines = report.renderLines(isWide: isWide, terminal: terminal)
         // Reserve one row for the cursor and one for the blank line before the events.
         var freeRows = rows - lines.count - 2
         var visibleEvents: [[String]] = []
         for event in events.reversed().prefix(StatusWatch.maxVisibleEvents) {
-            let text = Self.lines(event, terminal)
+            let text = Self.renderEvent(event, terminal)
             freeRows -= text.count
             guard freeRows >= 0 else { break }
             visibleEvents.append(text)
@@ -83,10 +83,10 @@ struct StatusPage {
         events.removeFirst(overflow.count)
         if !visibleEvents.isEmpty { lines += [""] + visibleEvents.reversed().joined() }
         return region.renderUpdate(
-            lines, above: overflow.flatMap { Self.lines($0, terminal) }, columns: columns, rows: rows)
+            lines, above: overflow.flatMap { Self.renderEvent($0, terminal) }, columns: columns, rows: rows)
     }
 
-    private static func lines(_ event: ClusterChangeTracker.Event, _ terminal: Terminal) -> [String] {
+    private static func renderEvent(_ event: ClusterChangeTracker.Event, _ terminal: Terminal) -> [String] {
         let time = LocalTime.formatTimeOfDay(event.at)
         let indent = time.count + 2
         return wordWrap(escapeControlCharacters(event.text), width: max(10, (terminal.columns ?? 80) - indent))

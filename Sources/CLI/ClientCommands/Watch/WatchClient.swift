@@ -31,20 +31,22 @@ actor WatchClient {
             let response = try? await ClusterClient.send(.get, path, to: node, timeout: Self.preferredNodeTimeout),
             response.status == 200
         {
-            return try response.exactDocument(as: type)
+            return try response.decodePreservingUserJSON(as: type)
         }
         node = nil
         if let refresh { client = try refresh() }
-        let response = try await client.firstResponse(path, within: Self.anyNodeTimeout) { $0.status == 200 }
+        let response = try await client.fetchFirstAcceptableResponse(path, within: Self.anyNodeTimeout) {
+            $0.status == 200
+        }
         if response.status == 200 { node = response.url }
-        return try response.exactDocument(as: type)
+        return try response.decodePreservingUserJSON(as: type)
     }
 
     /// Sends a modifying request to one reachable node, without retrying.
     func send(_ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil) async throws -> ClusterClient.Response
     {
         let response = try await ClusterClient.send(
-            method, path, to: try await client.reachableNode(), body: body, timeout: .seconds(12))
+            method, path, to: try await client.findReachableNodeURL(), body: body, timeout: .seconds(12))
         guard (200..<300).contains(response.status) else { throw response.problem }
         return response
     }
@@ -52,7 +54,7 @@ actor WatchClient {
     /// Returns the URL of a responsive node, or nil if there is none.
     func currentNode() async -> String? {
         if let node { return node }
-        node = try? await client.reachableNode()  // Dropped: `get` reports the failure.
+        node = try? await client.findReachableNodeURL()  // Dropped: `get` reports the failure.
         return node
     }
 

@@ -32,7 +32,7 @@ struct JournalCommand: ParsableCommand {
             if json {
                 try printJSON(encoding: document)
             } else {
-                printParagraph(inspection.text(unreadable: unreadable.map(\.text)).trimmed)
+                printParagraph(inspection.reportText(unreadableFiles: unreadable.map(\.text)).trimmed)
             }
             if !document.intact { throw ExitCode(1) }
         }
@@ -60,7 +60,7 @@ struct JournalCommand: ParsableCommand {
             let unreadable = dataDirectory.unreadableRecords(inspection)
             let journal = JournalDocument(inspection, unreadable: unreadable, in: dataDirectory)
             var result = RepairDocument(journal: journal)
-            printMessage(inspection.text(unreadable: unreadable.map(\.text)))
+            printMessage(inspection.reportText(unreadableFiles: unreadable.map(\.text)))
             let rolledBackFiles = try StoredNode.outdatedFiles(in: dataDirectory.volume)
             if unreadable.contains(where: { $0.segment > 0 }), rolledBackFiles.isEmpty {
                 result.action = .skipRecords
@@ -112,8 +112,8 @@ struct JournalCommand: ParsableCommand {
             // Skipping a record can reveal another unreadable record of the same ledger.
             var rest = records
             while !rest.isEmpty {
-                try StoredNode.leaveOut(rest, of: dataDirectory.volume, seed: .random(in: .min ... .max))
-                rest = try StoredNode.unreadable(in: dataDirectory.volume, owner: dataDirectory.owner)
+                try StoredNode.markRecordsSkipped(rest, of: dataDirectory.volume, seed: .random(in: .min ... .max))
+                rest = try StoredNode.unreadableRecords(in: dataDirectory.volume, owner: dataDirectory.owner)
             }
             printMessage(
                 "Start \(name) again. It will skip the unreadable \(records.count == 1 ? "record" : "records").")
@@ -185,7 +185,7 @@ struct LockedDataDirectory {
     func unreadableRecords(_ inspection: JournalInspection) -> [StoredLedgers.Unreadable] {
         guard inspection.rejection == nil, !inspection.segments.isEmpty else { return [] }
         do {
-            return try StoredNode.unreadable(in: volume, owner: owner)
+            return try StoredNode.unreadableRecords(in: volume, owner: owner)
         } catch {
             return [StoredLedgers.Unreadable(ledger: LedgerID(0), segment: 0, offset: 0, description: "\(error)")]
         }

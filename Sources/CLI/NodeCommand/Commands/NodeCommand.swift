@@ -103,6 +103,6 @@ struct NodeCommand: AsyncParsableCommand {
         let table = Table(
             columns: [.init(title: "setting"), .init(title: "value"), .init(title: "source")],
             rows: rows.map { [Table.Cell($0.key), Table.Cell($0.value), Table.Cell($0.source)] })
-        printOutput(table.lines(width: nil, terminal: .output))
+        printOutput(table.renderLines(width: nil, terminal: .output))
     }
 }

@@ -25,7 +25,7 @@ struct AutoNamedDirectory {
     static func acquire(in root: String, of cluster: String, warnings: inout [String]) throws -> AutoNamedDirectory {
         try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
         // The root is itself the data directory of a node that previously had an explicit name.
-        if let lastUse = try StoredNode.lastUse(of: DiskVolume(root)) {
+        if let lastUse = try StoredNode.lastNodeAndView(of: DiskVolume(root)) {
             return AutoNamedDirectory(name: lastUse.node, path: root, lock: try DirectoryLock(root))
         }
         var candidates: [(name: NodeName, path: String, view: UInt64)] = []
@@ -33,7 +33,8 @@ struct AutoNamedDirectory {
             let path = "\(root)/\(entry)"
             guard containsNodeData(path) else { continue }
             do {
-                guard let lastUse = try StoredNode.lastUse(of: DiskVolume(path)), lastUse.cluster == cluster else {
+                guard let lastUse = try StoredNode.lastNodeAndView(of: DiskVolume(path)), lastUse.cluster == cluster
+                else {
                     continue
                 }
                 candidates.append((lastUse.node, path, lastUse.view))

@@ -134,7 +134,7 @@ struct NodeRunner {
     private static func builtinHandlers(
         _ settings: NodeSettings, _ outbound: OutboundHTTP, subprocess: SubprocessCommand?
     ) -> [any TaskHandler] {
-        BuiltinHandlers.all(
+        BuiltinHandlers.makeAll(
             http: outbound, secrets: settings.webhookSecrets.value, mail: settings.mailServer.value,
             programs: settings.programs,
             secretDirectory: settings.secrets, subprocess: subprocess)

@@ -40,7 +40,7 @@ struct NodeTracing {
     @Sendable func export(_ record: TaskRecord, at now: Timestamp) { exporter.enqueue(record, at: now) }
 
     func shutdown() async {
-        await exporter.finish(within: Self.flushTimeout)
+        await exporter.flushAndStop(within: Self.flushTimeout)
         await client.shutdown()
     }
 }

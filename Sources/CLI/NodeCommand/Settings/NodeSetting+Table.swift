@@ -39,10 +39,10 @@ extension NodeSetting {
     static let seeds = NodeSetting("seeds", \.configuration.seeds, .seeds, default: [])
     static let redis = NodeSetting("redis", alias: "registry", \.redis, .redisURL, default: ValueOrFile())
     static let replicas = NodeSetting(
-        "replicas", alias: "copies", \.configuration.copies, .integer(in: 1...Limits.copies), default: 2)
+        "replicas", alias: "copies", \.configuration.copies, .integerFormat(in: 1...Limits.copies), default: 2)
     static let minReplicas = NodeSetting(
         "min-replicas", alias: "min-copies", \.configuration.minCopies,
-        .integer(rangeFrom: { 1...Int($0.configuration.copies) }), default: 1)
+        .integerFormat(rangeFrom: { 1...Int($0.configuration.copies) }), default: 1)
     static let onPartition = NodeSetting(
         "on-partition", alias: "on-split", \.configuration.onPartition, .choice, default: .survive)
 
@@ -64,7 +64,7 @@ extension NodeSetting {
 
     static let clusterKey = NodeSetting("cluster-key", \.clusterKey, .clusterKey, default: nil)
     static let tokens = NodeSetting(
-        "tokens", \.configuration.alwaysRequiresTokens, .boolean(off: "auto", on: "required"), default: false)
+        "tokens", \.configuration.alwaysRequiresTokens, .booleanFormat(off: "auto", on: "required"), default: false)
     static let trustedNetwork = NodeSetting(
         "trusted-network", alias: "open", \.configuration.isTrustedNetwork, .yesOrNo, default: false)
     static let httpCertificate = NodeSetting("http-certificate", \.httpCertificate, .certificatePath, default: nil)
@@ -92,18 +92,18 @@ extension NodeSetting {
         default: Duration.seconds(30 * 86_400))
     static let archiveSize = NodeSetting(
         "archive-size", alias: "register-bytes", \.configuration.archiveBytes,
-        .size(in: (1 << 20)...(64 << 30), allowsZero: true), default: 256 << 20)
+        .byteSizeFormat(in: (1 << 20)...(64 << 30), allowsZero: true), default: 256 << 20)
 
     // MARK: Tasks
 
     static let slots = NodeSetting(
-        "slots", \.configuration.slots, .integer(in: Limits.slots),
+        "slots", \.configuration.slots, .integerFormat(in: Limits.slots),
         defaultFrom: { min(max(2 * $0.processors, Limits.slots.lowerBound), Limits.slots.upperBound) })
     static let queues = NodeSetting("queues", \.configuration.queues, .queueNames, default: [])
     static let maxQueued = NodeSetting(
-        "max-queued", \.configuration.maxQueued, .integer(in: 1...100_000_000), default: 1_000_000)
+        "max-queued", \.configuration.maxQueued, .integerFormat(in: 1...100_000_000), default: 1_000_000)
     static let maxQueuedBytes = NodeSetting(
-        "max-queued-bytes", \.configuration.maxQueuedBytes, .size(in: 65_536...(1 << 40)), default: 1 << 30)
+        "max-queued-bytes", \.configuration.maxQueuedBytes, .byteSizeFormat(in: 65_536...(1 << 40)), default: 1 << 30)
     static let smtp = NodeSetting("smtp", \.mailServer, .mailServer, default: ValueOrFile())
     static let programs = NodeSetting("programs", \.programs, .existingDirectory, default: nil)
 
@@ -112,6 +112,6 @@ extension NodeSetting {
     static let logLevel = NodeSetting("log-level", \.logLevel, .choice, default: .info)
     static let logFormat = NodeSetting("log-format", \.logFormat, .choice, default: .auto)
     static let metricsQueues = NodeSetting(
-        "metrics-queues", \.configuration.metricsQueues, .integer(in: 0...1000), default: 50)
+        "metrics-queues", \.configuration.metricsQueues, .integerFormat(in: 0...1000), default: 50)
     static let grafana = NodeSetting("grafana", \.configuration.grafana, .webLink, default: nil)
 }

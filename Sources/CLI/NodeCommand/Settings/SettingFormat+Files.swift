@@ -103,7 +103,7 @@ extension SettingFormat<ClusterKeySetting?> {
             pathKind: .existing,
             parse: { input, reader in
                 guard !input.text.isEmpty else { return nil }
-                let file = KeyRing.containsKey(input.text) ? nil : input.text
+                let file = KeyRing.containsLiteralKeys(setting: input.text) ? nil : input.text
                 if file == nil, input.isFlag {
                     reader.addProblem(input.setting.secretInFlagMessage("a key", at: input.origin))
                     return nil
@@ -138,7 +138,7 @@ extension SettingFormat<ValueOrFile<RedisURL>> {
                     let hint =
                         file == nil && !input.text.contains("://")
                         ? " (or the path of a file that contains the URL)" : ""
-                    reader.addProblem("\(input.location(in: file)): \(error)\(hint)")
+                    reader.addProblem("\(input.errorLocationPrefix(file: file)): \(error)\(hint)")
                     return ValueOrFile(file: file)
                 }
             }, display: { $0.displayText })
@@ -164,7 +164,7 @@ extension SettingFormat<ValueOrFile<WebhookSecrets>> {
                 do throws(WebhookSecrets.Invalid) {
                     return ValueOrFile(value: try WebhookSecrets(text), file: file)
                 } catch {
-                    reader.addProblem("\(input.location(in: file)): \(error)")
+                    reader.addProblem("\(input.errorLocationPrefix(file: file)): \(error)")
                     return ValueOrFile(file: file)
                 }
             }, display: { $0.displayText })
@@ -193,7 +193,7 @@ extension SettingFormat<ValueOrFile<MailServer>> {
                     }
                     return ValueOrFile(value: server, file: file)
                 } catch {
-                    reader.addProblem("\(input.location(in: file)): \(error)")
+                    reader.addProblem("\(input.errorLocationPrefix(file: file)): \(error)")
                     return ValueOrFile(file: file)
                 }
             }, display: { $0.displayText })
@@ -202,5 +202,7 @@ extension SettingFormat<ValueOrFile<MailServer>> {
 
 extension SettingInput {
     /// Returns the prefix of an error message: the origin, followed by the file if the value was read from one.
-    fileprivate func location(in file: String?) -> String { file.map { "\(origin): `\($0)`" } ?? origin.description }
+    fileprivate func errorLocationPrefix(file: String?) -> String {
+        file.map { "\(origin): `\($0)`" } ?? origin.description
+    }
 }

@@ -55,7 +55,7 @@ extension SettingFormat {
     }
 
     /// Returns the format of a comma-separated list. An empty string is an empty list.
-    static func list<Element>(
+    static func listFormat<Element>(
         of expected: String, parse: @escaping @Sendable (String) -> Element?,
         display: @escaping @Sendable (Element) -> String = { "\($0)" }
     ) -> Self where Value == [Element] {
@@ -72,10 +72,10 @@ extension SettingFormat {
 // MARK: Numbers and choices
 
 extension SettingFormat where Value: BinaryInteger {
-    static func integer(in range: ClosedRange<Int>) -> Self { integer(rangeFrom: { _ in range }) }
+    static func integerFormat(in range: ClosedRange<Int>) -> Self { integerFormat(rangeFrom: { _ in range }) }
 
     /// Returns the format of a number whose range depends on earlier settings.
-    static func integer(rangeFrom makeRange: @escaping @Sendable (NodeSettings) -> ClosedRange<Int>) -> Self {
+    static func integerFormat(rangeFrom makeRange: @escaping @Sendable (NodeSettings) -> ClosedRange<Int>) -> Self {
         Self(
             parse: { input, reader in
                 let range = makeRange(reader.settings)
@@ -88,7 +88,7 @@ extension SettingFormat where Value: BinaryInteger {
 
 extension SettingFormat<Int> {
     /// Returns the format of a size in bytes, such as `256M`.
-    static func size(in range: ClosedRange<Int>, allowsZero: Bool = false) -> Self {
+    static func byteSizeFormat(in range: ClosedRange<Int>, allowsZero: Bool = false) -> Self {
         let expected = "a size from \(ByteSize.format(range.lowerBound)) to \(ByteSize.format(range.upperBound))"
         var format = Self(
             expected: allowsZero ? "0 or " + expected : expected,
@@ -127,7 +127,7 @@ extension SettingFormat<Bool> {
     }
 
     /// Returns the format of a choice between two named modes.
-    static func boolean(off: String, on: String) -> Self {
+    static func booleanFormat(off: String, on: String) -> Self {
         Self(choices: [off, on], parse: { [off: false, on: true][$0] }, display: { $0 ? on : off })
     }
 }
@@ -161,7 +161,7 @@ extension SettingFormat<String> {
 
 extension SettingFormat<[String]> {
     static var queueNames: Self {
-        let names = list(of: "queue names (\(nameRule))", parse: { NodeName.isValid($0) ? $0 : nil })
+        let names = listFormat(of: "queue names (\(nameRule))", parse: { NodeName.isValid($0) ? $0 : nil })
         return Self(
             parse: { input, reader in
                 guard let queues = names.parse(input, &reader) else { return nil }
@@ -201,7 +201,7 @@ extension SettingFormat<String> {
 extension SettingFormat<[Seed]> {
     /// Gossip addresses, whose hosts may be DNS names. `NodeRunner` resolves them.
     static var seeds: Self {
-        list(
+        listFormat(
             of: "HOST:PORT addresses",
             parse: { Address($0).flatMap { $0.port > 0 ? Seed(name: $0, addresses: []) : nil } },
             display: { $0.name.description })
@@ -210,7 +210,7 @@ extension SettingFormat<[Seed]> {
 
 extension SettingFormat<[WebOrigin]> {
     static var webOrigins: Self {
-        list(of: "URLs in the form https://HOST[:PORT] or http://HOST[:PORT]", parse: { WebOrigin($0) })
+        listFormat(of: "URLs in the form https://HOST[:PORT] or http://HOST[:PORT]", parse: { WebOrigin($0) })
     }
 }
 

@@ -40,7 +40,7 @@ struct SettingSources: Sendable {
             values[setting]?.text = path
             var literal = text
             if case .file = origin { literal = entries.first { $0.setting == setting }?.literal ?? text }
-            if literal != path { checkLiteralDirectory(literal, insteadOf: path, of: setting, from: origin) }
+            if literal != path { checkForLegacyMisnamedDirectory(literal, insteadOf: path, of: setting, from: origin) }
         }
         // Dropped: `SettingFormat.redisURL` reports an invalid URL.
         if let redis = values[.redis], case .flag = redis.origin, (try? RedisURL(redis.text))?.password != nil {
@@ -97,7 +97,7 @@ struct SettingSources: Sendable {
 
     /// Checks for a directory that Apus 1.2 created by treating comments, quotes or `~` as part of the path. A node
     /// must not silently abandon the data stored there.
-    private mutating func checkLiteralDirectory(
+    private mutating func checkForLegacyMisnamedDirectory(
         _ literal: String, insteadOf path: String, of setting: NodeSetting, from origin: SettingOrigin
     ) {
         let files = FileManager.default

@@ -40,7 +40,7 @@ struct HandlerAdapter: TaskHandler {
         let task = LeasedTask(
             lease: lease, spec: attempt.spec, parents: attempt.parents.map(\.outcome), checkpoint: attempt.checkpoint,
             awaited: attempt.awaited)
-        let response = JSONWriter.bytes(of: LeasesDocument([task], stopped: []))
+        let response = JSONWriter.encodedBytes(of: LeasesDocument([task], stopped: []))
         let outcomes = try await handlers.runLeasedTasks(
             Data(response), at: AttemptTransport(attempt: attempt, cluster: cluster), logger)
         guard let text = outcomes.first else {

@@ -72,7 +72,7 @@ public final class Node: Sendable {
             service: core.service, address: configuration.http, on: core.clientNetwork, scheduler: core.scheduler,
             publicOrigins: sites, authenticator: gate, logger: logger)
         self.logger = logger
-        keyFile = options.clusterKey.flatMap { KeyRing.containsKey($0) ? nil : $0 }
+        keyFile = options.clusterKey.flatMap { KeyRing.containsLiteralKeys(setting: $0) ? nil : $0 }
     }
 
     /// Runs the node until the calling Swift task is cancelled. The node then stops accepting tasks, hands its tasks

@@ -40,26 +40,27 @@ public struct NodeOptions: Sendable {
     public static func fromEnvironment() -> NodeOptions { from(environment: ProcessInfo.processInfo.environment) }
 
     package static func from(environment: [String: String]) -> NodeOptions {
-        func variable(_ name: String) -> String? {
+        func environmentValue(_ name: String) -> String? {
             environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
         }
-        func list(_ name: String) -> [String] {
-            (variable(name) ?? "").split(separator: ",").map { $0.trimmingCharacters(in: .whitespaces) }
+        func environmentList(_ name: String) -> [String] {
+            (environmentValue(name) ?? "").split(separator: ",").map { $0.trimmingCharacters(in: .whitespaces) }
         }
         var options = NodeOptions()
-        options.name = variable("NAME") ?? options.name
-        options.http = variable("HTTP") ?? options.http
-        options.publicURLs = list("PUBLIC_URL")
-        options.peer = variable("PEER") ?? options.peer
-        options.advertise = variable("ADVERTISE")
-        options.data = variable("DATA")
-        options.redis = variable("REDIS") ?? variable("REGISTRY")
-        options.seeds = list("SEEDS")
-        options.cluster = variable("CLUSTER") ?? options.cluster
-        options.clusterKey = variable("CLUSTER_KEY")
-        options.isTrustedNetwork = ["yes", "true"].contains(variable("TRUSTED_NETWORK") ?? variable("OPEN"))
-        options.requiresTokens = variable("TOKENS") == "required"
-        options.slots = variable("SLOTS").flatMap(Int.init)
+        options.name = environmentValue("NAME") ?? options.name
+        options.http = environmentValue("HTTP") ?? options.http
+        options.publicURLs = environmentList("PUBLIC_URL")
+        options.peer = environmentValue("PEER") ?? options.peer
+        options.advertise = environmentValue("ADVERTISE")
+        options.data = environmentValue("DATA")
+        options.redis = environmentValue("REDIS") ?? environmentValue("REGISTRY")
+        options.seeds = environmentList("SEEDS")
+        options.cluster = environmentValue("CLUSTER") ?? options.cluster
+        options.clusterKey = environmentValue("CLUSTER_KEY")
+        options.isTrustedNetwork = ["yes", "true"].contains(
+            environmentValue("TRUSTED_NETWORK") ?? environmentValue("OPEN"))
+        options.requiresTokens = environmentValue("TOKENS") == "required"
+        options.slots = environmentValue("SLOTS").flatMap(Int.init)
         return options
     }
 }

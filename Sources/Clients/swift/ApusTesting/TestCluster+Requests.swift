@@ -21,20 +21,20 @@ extension TestCluster: ClusterTransport {
             return try JSONEncoder().encode(["id": try submit(submission)])
         case ("POST", "tasks", 2) where segments[1] == "batch": return try submitBatch(body)
         case ("POST", "tasks", 3) where segments[2] == "complete" || segments[2] == "fail":
-            return try completeExternally(try index(of: segments[1]), isFailure: segments[2] == "fail", body)
+            return try completeExternally(try index(ofTask: segments[1]), isFailure: segments[2] == "fail", body)
         case ("POST", "signals", 2):
             return try sendSignal(segments[1].removingPercentEncoding ?? segments[1], body, path)
         case ("POST", "files", 1): return try storeFile(body, path)
         case ("GET", "files", 2): return try readFile(segments[1])
         case ("POST", "leases", 3): return try saveCheckpoint(body, of: segments[1])
         case ("GET", "tasks", 2):
-            let index = try index(of: segments[1])
+            let index = try index(ofTask: segments[1])
             if tasks[index].isUnfinished { await run() }
             // Virtual time does not advance while a caller waits, so the task cannot finish.
             if tasks[index].isUnfinished { throw WaitTimedOut(id: segments[1]) }
             return try JSONEncoder().encode(tasks[index].document)
         case ("DELETE", "tasks", 2):
-            let index = try index(of: segments[1])
+            let index = try index(ofTask: segments[1])
             if tasks[index].isUnfinished { tasks[index].status = .cancelled }
             return try JSONEncoder().encode(tasks[index].document)
         case ("GET", "schedules", 1):
@@ -49,7 +49,7 @@ extension TestCluster: ClusterTransport {
         }
     }
 
-    func index(of id: String) throws -> Int {
+    func index(ofTask id: String) throws -> Int {
         guard let index = tasks.firstIndex(where: { $0.id == id }) else {
             throw Refused(status: 404, detail: "task \(id) not found")
         }
@@ -66,7 +66,7 @@ extension TestCluster: ClusterTransport {
         var task = TestTask(submission, at: time, since: start)
         task.parents = try submission.dependsOn.map { try resolveDependency($0) }
         if let key = submission.key, let known = keys[key] { return known }
-        let mergedID = try coalesce(&task)
+        let mergedID = try coalesceByUniqueKey(&task)
         if mergedID == nil { tasks.append(task) }
         if let key = submission.key { keys[key] = mergedID ?? task.id }
         return mergedID ?? task.id

@@ -8,7 +8,7 @@ extension TestCluster {
 
     /// Returns the ID of the task that an entry of `depends_on` refers to.
     func resolveDependency(_ entry: AnyJSON) throws -> String {
-        if case .text(let id) = entry { return tasks[try index(of: id)].id }
+        if case .text(let id) = entry { return tasks[try index(ofTask: id)].id }
         guard case .object(let members) = entry, case .text(let name)? = members["signal"] else {
             throw Refused(status: 422, detail: "/depends_on: must contain only task IDs and signals")
         }
@@ -36,7 +36,7 @@ extension TestCluster {
     }
 
     func sendSignal(_ name: String, _ value: Data, _ path: String) throws -> Data {
-        let index = try index(of: try findOrCreateTask(forSignal: name))
+        let index = try index(ofTask: try findOrCreateTask(forSignal: name))
         if tasks[index].isUnfinished {
             signals[name]?.until = time + (Self.ttlParameter(in: path) ?? Self.defaultSignalTTL)
         }
@@ -86,7 +86,7 @@ extension TestCluster {
     // MARK: Suspension
 
     /// Suspends a task as its handler requested. Returns nil on success, or the reason why the task cannot wait.
-    func suspend(_ index: Int, _ request: SuspensionBody) -> TestOutcome.Failure? {
+    func suspendTask(at index: Int, _ request: SuspensionBody) -> TestOutcome.Failure? {
         var awaited: [TestTask.Document] = []
         do {
             for id in request.tasks { awaited.append(TestTask.Document(id: try resolveDependency(.text(id)))) }
@@ -117,7 +117,7 @@ extension TestCluster {
     }
 
     /// Ends a task's suspension, and records the current outcomes of the awaited tasks for all later attempts.
-    func resume(_ index: Int) {
+    func resumeTask(at index: Int) {
         let outcomes = (tasks[index].suspension?.awaited ?? []).map { currentOutcome(of: $0) }
         tasks[index].awaited += outcomes
         tasks[index].suspension = nil

@@ -153,7 +153,7 @@ public actor TestCluster {
             tasks[index].expiry = tasks[index].expiry ?? tasks[index].submission.expiresIn.map { time + .seconds($0) }
             return false
         }
-        resume(index)
+        resumeTask(at: index)
         tasks[index].attempt += 1
         tasks[index].status = .processing
         return true
@@ -163,7 +163,7 @@ public actor TestCluster {
         guard let index = Int(end.lease), tasks[index].status == .processing else { return }
         var error = end.error
         if let wait = end.wait {
-            error = suspend(index, wait)
+            error = suspendTask(at: index, wait)
             if error == nil { return }
         }
         if let error {

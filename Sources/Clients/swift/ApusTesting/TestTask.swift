@@ -140,13 +140,13 @@ struct TestTask {
         self.submission = submission
         self.schedule = schedule
         submittedAt = time
-        func virtualTime(_ date: Date?, _ seconds: Double?) -> Duration? {
+        func virtualTime(at date: Date?, orAfterSeconds seconds: Double?) -> Duration? {
             date.map { .seconds($0.timeIntervalSince(start)) } ?? seconds.map { time + .seconds($0) }
         }
-        due = max(time, virtualTime(submission.runAt, submission.delay) ?? time)
+        due = max(time, virtualTime(at: submission.runAt, orAfterSeconds: submission.delay) ?? time)
         // For an externally completed task, the expiry period starts when its dependencies have finished.
         if !submission.awaitsExternalCompletion || submission.dependsOn.isEmpty {
-            expiry = virtualTime(submission.expiresAt, submission.expiresIn)
+            expiry = virtualTime(at: submission.expiresAt, orAfterSeconds: submission.expiresIn)
         }
     }
 

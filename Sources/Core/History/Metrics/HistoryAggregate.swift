@@ -13,7 +13,7 @@ public struct HistoryAggregate: Hashable, Sendable {
         public fileprivate(set) var worstAt: Timestamp?
         fileprivate var worstRun = Duration.zero
 
-        fileprivate mutating func updateWorst(run: Duration, at time: Timestamp) {
+        fileprivate mutating func updateWorstRunTime(_ run: Duration, at time: Timestamp) {
             if let worstAt, (run, time) < (worstRun, worstAt) { return }
             (worstRun, worstAt) = (run, time)
         }
@@ -29,16 +29,16 @@ public struct HistoryAggregate: Hashable, Sendable {
     /// One row per step, in time order. `waiting` is the mean number of waiting tasks over the sampled minutes.
     public var rows: [(at: Timestamp, stats: HistoryStats, waiting: Double?)] {
         steps.sorted { $0.key < $1.key }.map { at, step in
-            (at, step.stats, Self.meanWaiting(step.stats, minutes: step.sampled.nonzeroBitCount))
+            (at, step.stats, Self.meanWaitingTaskCount(step.stats, minutes: step.sampled.nonzeroBitCount))
         }
     }
 
     /// Returns the mean number of waiting tasks of a total, or nil if waiting tasks were never sampled.
-    public func meanWaiting(of total: Total) -> Double? {
-        Self.meanWaiting(total.stats, minutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
+    public func meanWaitingTaskCount(of total: Total) -> Double? {
+        Self.meanWaitingTaskCount(total.stats, minutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
     }
 
-    private static func meanWaiting(_ stats: HistoryStats, minutes: Int) -> Double? {
+    private static func meanWaitingTaskCount(_ stats: HistoryStats, minutes: Int) -> Double? {
         minutes == 0 ? nil : Double(stats.waitingMinutes) / Double(minutes)
     }
 
@@ -65,7 +65,7 @@ public struct HistoryAggregate: Hashable, Sendable {
         }
         for (name, sketches) in runs {
             for (at, sketch) in sketches {
-                if let run = sketch.quantile(0.95) { totals[name]?.updateWorst(run: run, at: at) }
+                if let run = sketch.quantile(0.95) { totals[name]?.updateWorstRunTime(run, at: at) }
             }
         }
     }
@@ -78,7 +78,7 @@ public struct HistoryAggregate: Hashable, Sendable {
         for (name, total) in other.totals.sorted(by: { $0.key < $1.key }) {
             let key = totalKey(for: name)
             totals[key, default: Total()].stats.add(total.stats)
-            if let at = total.worstAt { totals[key]?.updateWorst(run: total.worstRun, at: at) }
+            if let at = total.worstAt { totals[key]?.updateWorstRunTime(total.worstRun, at: at) }
         }
         for error in other.errors.all { errors.add(error) }
     }

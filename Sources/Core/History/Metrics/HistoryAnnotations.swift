@@ -28,7 +28,7 @@ public struct HistoryAnnotation: Hashable, Sendable {
         self.text = text
         self.at = at
         seenAt = HistoryStep.hour.start(of: at)
-        add(taskTypes)
+        addTaskTypes(taskTypes)
     }
 
     /// Returns whether the annotation may apply to a task type. An empty list applies to all types, and so does a full
@@ -37,7 +37,7 @@ public struct HistoryAnnotation: Hashable, Sendable {
         taskTypes.isEmpty || taskTypes.count == Limits.annotatedTypes || taskTypes.contains(taskType)
     }
 
-    fileprivate mutating func add(_ types: [String]) {
+    fileprivate mutating func addTaskTypes(_ types: [String]) {
         taskTypes = Array(Set(taskTypes + types).sorted().prefix(Limits.annotatedTypes))
     }
 }
@@ -57,7 +57,7 @@ public struct HistoryAnnotations: Hashable, Sendable {
                 var known = byKey[annotation.key] ?? annotation
                 known.at = min(known.at, annotation.at)
                 known.seenAt = max(known.seenAt, annotation.seenAt)
-                if known.taskTypes != annotation.taskTypes { known.add(annotation.taskTypes) }
+                if known.taskTypes != annotation.taskTypes { known.addTaskTypes(annotation.taskTypes) }
                 byKey[annotation.key] = known
             }
             return byKey.values.sorted { ($0.seenAt, $0.at, $0.key) < ($1.seenAt, $1.at, $1.key) }

@@ -50,7 +50,7 @@ public struct HistoryRow: Hashable, Sendable {
     }
 
     /// Records that the row includes a sample of the waiting tasks for its minute.
-    public mutating func markSampled() { sampled |= 1 << UInt64(max(0, at.milliseconds) / 60_000 % 60) }
+    public mutating func markWaitingTasksSampled() { sampled |= 1 << UInt64(max(0, at.milliseconds) / 60_000 % 60) }
 
     mutating func add(_ other: HistoryRow) {
         sampled |= other.sampled

@@ -55,7 +55,7 @@ public struct HistorySegmentFile: Hashable, Sendable {
         guard self.name == name else { return nil }
     }
 
-    func isBetter(than other: HistorySegmentFile) -> Bool {
+    func isPreferredReplica(over other: HistorySegmentFile) -> Bool {
         isDownsampled == other.isDownsampled ? size > other.size : other.isDownsampled
     }
 }
@@ -91,7 +91,7 @@ public struct HistoryInventory: Hashable, Sendable {
         var best: [HistorySegment: (file: HistorySegmentFile, holder: NodeName)] = [:]
         for (holder, inventory) in inventories.sorted(by: { $0.key < $1.key }) {
             for file in inventory.files where inventories[file.segment.node]?.process != file.segment.process {
-                if let known = best[file.segment], !file.isBetter(than: known.file) { continue }
+                if let known = best[file.segment], !file.isPreferredReplica(over: known.file) { continue }
                 best[file.segment] = (file, holder)
             }
         }

@@ -37,7 +37,7 @@ public struct HistoryStore: Sendable {
             .sorted { ($0.segment, $0.isDownsampled ? 1 : 0) < ($1.segment, $1.isDownsampled ? 1 : 0) }
     }
 
-    private func isOwn(_ segment: HistorySegment) -> Bool { segment.node == node && segment.process == process }
+    private func isOwnSegment(_ segment: HistorySegment) -> Bool { segment.node == node && segment.process == process }
 
     // MARK: Writing
 
@@ -97,7 +97,7 @@ public struct HistoryStore: Sendable {
     public func filesToFetch(from offered: [HistorySegmentFile]) throws -> [HistorySegmentFile] {
         let local = Dictionary(try listFiles().map { ($0.segment, $0) }) { first, _ in first }
         return offered.compactMap { file in
-            guard !isOwn(file.segment), file.segment.hour > removedHour, file.size > 0 else { return nil }
+            guard !isOwnSegment(file.segment), file.segment.hour > removedHour, file.size > 0 else { return nil }
             guard let known = local[file.segment] else {
                 return HistorySegmentFile(file.segment, isDownsampled: file.isDownsampled)
             }
@@ -155,7 +155,7 @@ public struct HistoryStore: Sendable {
     public func aggregate(for request: HistoryAggregateRequest, currentRow: HistoryRow) throws -> HistoryAggregate {
         let query = request.query
         let current = HistorySegment(at: currentRow.at, node: node, process: process)
-        let own = try listFiles().map(\.segment).filter(isOwn)
+        let own = try listFiles().map(\.segment).filter(isOwnSegment)
         var sums = HistoryAggregate()
         for segment in Set(request.files.map(\.segment) + own + [current]).sorted() where query.covers(segment) {
             var rows = try readRows(of: HistorySegmentFile(segment), only: query.covers)

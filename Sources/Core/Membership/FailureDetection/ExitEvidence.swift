@@ -69,7 +69,7 @@ extension GossipProtocol {
         } else if isNew {
             queue.enqueue(.suspect(known.id, known.incarnation, by: witness, hasProof: true))
         }
-        if isNew { timers.markUrgent() }
+        if isNew { timers.requestUrgentGossip() }
         // Pings on every report, because an earlier ping or its error response may have been lost.
         if mayConfirm { pingToConfirmExit(of: known, at: now, into: &effects) }
     }
@@ -158,7 +158,7 @@ extension GossipProtocol {
     mutating func publishProvenExit(_ record: MemberRecord, as rumor: Rumor, into effects: inout [Effect]) {
         table.insertOrReplace(record)
         queue.enqueue(rumor)
-        timers.markUrgent()
+        timers.requestUrgentGossip()
         effects.append(.memberChanged(record, was: record.state))
     }
 }

@@ -11,9 +11,9 @@ struct ProbePacing: Sendable {
     }
 
     /// How long this node waits for a direct ack before it contacts helpers.
-    var directTimeout: Duration { health.scaled(timing.timeout) }
+    var directTimeout: Duration { health.scaledByHealthScore(timing.timeout) }
     /// How long this node waits for any ack before the probe fails.
-    var probeDuration: Duration { health.scaled(timing.probe) }
+    var probeDuration: Duration { health.scaledByHealthScore(timing.probe) }
 
     mutating func recordRoundTrip(_ duration: Duration, _ settings: GossipProtocol.Settings) {
         if roundTrip.addSample(duration) { timing = ProbeTiming(settings, roundTrip: roundTrip.median) }

@@ -39,7 +39,7 @@ struct ProbeTable: Sendable {
     func index(of target: NodeID) -> Int? { own.firstIndex { $0.target == target } }
 
     /// Adds a probe and returns its sequence number. Returns nil if the member is being probed or the table is full.
-    mutating func start(_ target: NodeID, at now: Instant, timeout: Duration, duration: Duration) -> UInt32? {
+    mutating func startProbe(of target: NodeID, at now: Instant, timeout: Duration, duration: Duration) -> UInt32? {
         guard own.count < GossipLimits.probes, index(of: target) == nil else { return nil }
         let sequence = allocateSequenceNumber()
         own.append(

@@ -37,10 +37,10 @@ extension GossipProtocol {
     mutating func sendGossip(toAtMost fanout: Int, except excluded: Int? = nil, into effects: inout [Effect]) {
         let count = table.livingCount
         guard count > 0 else { return }
-        func isExcluded(_ index: Int) -> Bool {
+        func isExcludedRecipient(at index: Int) -> Bool {
             index == excluded || !evidence.isEmpty && evidence.contains { $0.subject == table.rows[index].id }
         }
-        var candidates = table.livingIndices.count { !isExcluded($0) }
+        var candidates = table.livingIndices.count { !isExcludedRecipient(at: $0) }
         var remaining = min(fanout, candidates)
         // Samples uniformly (Knuth's algorithm S). Starts at a random position, because later recipients may get fewer
         // rumors.
@@ -48,7 +48,7 @@ extension GossipProtocol {
         while remaining > 0 {
             let index = table.livingIndices[position]
             position = position + 1 < count ? position + 1 : 0
-            if isExcluded(index) { continue }
+            if isExcludedRecipient(at: index) { continue }
             if remaining == candidates || Int.random(in: 0..<candidates, using: &random) < remaining {
                 send(.gossip, to: table.rows[index].profile.gossip, into: &effects)
                 remaining -= 1

@@ -103,14 +103,14 @@ extension GossipProtocol {
         own.since = now
         probes.removeAll()
         queue.enqueue(ownRumor)
-        timers.markUrgent()
+        timers.requestUrgentGossip()
         phase = .leaving(next: now + settings.urgentInterval, rounds: 1)
     }
 
     mutating func repeatLeaveAnnouncement(at now: Instant) {
         guard case .leaving(let next, let rounds) = phase, next <= now else { return }
         phase = .leaving(next: now + settings.urgentInterval, rounds: rounds + 1)
-        timers.markUrgent()
+        timers.requestUrgentGossip()
     }
 
     /// Finishes leaving once the announcement has been sent often enough, no peers remain, or the round limit is
@@ -146,7 +146,7 @@ extension GossipProtocol {
         joins.scheduleRegularAttempt(at: now, settings)
         timers.nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
         queue.enqueue(ownRumor)
-        timers.markUrgent()
+        timers.requestUrgentGossip()
         join(joins.seeds + dead, at: now, into: &effects)
     }
 }

@@ -121,7 +121,7 @@ extension GossipProtocol {
         if let index = suspicions.firstIndex(where: { $0.subject == known.id }) {
             isNew = suspicions[index].confirm(by: accuser, at: now) || isNew
         } else {
-            let shortest = settings.shortestSuspicion(members: livingCount, at: pacing.timing)
+            let shortest = settings.minimumSuspicionTimeout(members: livingCount, at: pacing.timing)
             suspicions.append(
                 Suspicion(
                     of: known.id, at: now, by: accuser, shortest: shortest,
@@ -159,7 +159,7 @@ extension GossipProtocol {
         suspicions.removeAll { $0.subject == known.id }
         probes.cancelProbe(of: known.id)
         queue.enqueue(rumor)
-        timers.markUrgent()
+        timers.requestUrgentGossip()
         effects.append(.memberChanged(record, was: known.state))
         if table.livingCount == 0, known.state.isLiving { joins.startBackoff(at: now, settings) }
     }

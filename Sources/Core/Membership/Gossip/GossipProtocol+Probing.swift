@@ -4,7 +4,7 @@ import ApusPrimitives
 /// health from the results.
 extension GossipProtocol {
     mutating func beginProtocolPeriod(at now: Instant, into effects: inout [Effect]) {
-        timers.nextPeriod = now + pacing.health.scaled(settings.period)
+        timers.nextPeriod = now + pacing.health.scaledByHealthScore(settings.period)
         unsolicitedReplies = 0
         var target: Int?
         for _ in 0..<order.count {
@@ -32,7 +32,8 @@ extension GossipProtocol {
     mutating func startProbe(of index: Int, at now: Instant, into effects: inout [Effect]) {
         let id = table.rows[index].id
         guard table.rows[index].state.isLiving,
-            let sequence = probes.start(id, at: now, timeout: pacing.directTimeout, duration: pacing.probeDuration)
+            let sequence = probes.startProbe(
+                of: id, at: now, timeout: pacing.directTimeout, duration: pacing.probeDuration)
         else { return }
         send(
             .ping(sequence: sequence, target: id), to: table.rows[index].profile.gossip,

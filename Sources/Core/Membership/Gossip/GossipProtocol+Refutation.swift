@@ -50,7 +50,7 @@ extension GossipProtocol {
     mutating func announceAlive(above incarnation: Incarnation) {
         own.incarnation = max(own.incarnation, incarnation).next
         queue.enqueue(ownRumor)
-        timers.markUrgent()
+        timers.requestUrgentGossip()
     }
 
     mutating func acceptOwnDeath(declaredBy source: RumorSource, into effects: inout [Effect]) {

@@ -71,7 +71,7 @@ extension GossipProtocol {
         func confirmationsNeeded(members: Int) -> Int { hasLifeguard ? max(0, min(confirmations, members - 2)) : 0 }
 
         /// Returns the shortest suspicion timeout for N members: alpha * max(1, log10 N) * probe duration.
-        func shortestSuspicion(members: Int, at timing: ProbeTiming) -> Duration {
+        func minimumSuspicionTimeout(members: Int, at timing: ProbeTiming) -> Duration {
             timing.probe * suspicionMultiplier * max(1, logarithm(Double(max(members, 1))) / logarithm(10))
         }
 

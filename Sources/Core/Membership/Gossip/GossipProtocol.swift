@@ -171,12 +171,12 @@ public struct GossipProtocol: Sendable {
             own.viewNumber = number
             self.cluster = cluster.high
             own.reportedAt = now
-            timers.markUrgent()
+            timers.requestUrgentGossip()
         case .profileChanged(let profile): changeProfile(to: profile)
         case .merge(let records, let peer): mergeRemoteState(records, from: peer, at: now, into: &effects)
         }
         if !evidence.isEmpty { applyProvenExits(at: now, into: &effects) }
-        if timers.takeUrgent(at: now, repeatingAfter: settings.urgentInterval), phase != .gone {
+        if timers.consumeUrgentGossipRequest(at: now, repeatingAfter: settings.urgentInterval), phase != .gone {
             sendGossip(toAtMost: settings.fanout, into: &effects)
         }
         finishLeavingIfAnnounced(into: &effects)
@@ -217,7 +217,7 @@ public struct GossipProtocol: Sendable {
             advanceRelayedProbes(at: now, into: &effects)
             advanceProbes(at: now, into: &effects)
             expireSuspicions(at: now, into: &effects)
-            if timers.takeDueRepeat(at: now) { sendGossip(toAtMost: settings.fanout, into: &effects) }
+            if timers.consumeDueGossipRepeat(at: now) { sendGossip(toAtMost: settings.fanout, into: &effects) }
             if let due = timers.nextPeriod, due <= now { beginProtocolPeriod(at: now, into: &effects) }
             if joins.nextAttempt <= now { rejoin(at: now, into: &effects) }
             if timers.nextPushPull <= now { beginPushPull(at: now, into: &effects) }

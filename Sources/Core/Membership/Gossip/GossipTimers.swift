@@ -13,10 +13,10 @@ struct GossipTimers: Sendable {
     /// The earliest of the times. Nil before the first event.
     var earliest: Instant? { nextPeriod.map { min($0, nextPushPull, nextRepeat) } }
 
-    mutating func markUrgent() { hasUrgentRumors = true }
+    mutating func requestUrgentGossip() { hasUrgentRumors = true }
 
     /// Returns whether urgent rumors must be sent now. If so, clears the mark and schedules their repetition.
-    mutating func takeUrgent(at now: Instant, repeatingAfter interval: Duration) -> Bool {
+    mutating func consumeUrgentGossipRequest(at now: Instant, repeatingAfter interval: Duration) -> Bool {
         guard hasUrgentRumors else { return false }
         hasUrgentRumors = false
         nextRepeat = now + interval
@@ -24,7 +24,7 @@ struct GossipTimers: Sendable {
     }
 
     /// Returns whether urgent rumors must be repeated now. They are repeated only once.
-    mutating func takeDueRepeat(at now: Instant) -> Bool {
+    mutating func consumeDueGossipRepeat(at now: Instant) -> Bool {
         guard nextRepeat <= now else { return false }
         nextRepeat = .distantFuture
         return true

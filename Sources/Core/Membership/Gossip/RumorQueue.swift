@@ -29,14 +29,14 @@ struct RumorQueue: Hashable, Sendable {
     var rumors: [Rumor] { entries.map(\.rumor) }
 
     mutating func enqueue(_ rumor: Rumor) {
-        entries.removeAll { Self.replaces(rumor, $0.rumor) }
+        entries.removeAll { Self.shouldReplace(with: rumor, queued: $0.rumor) }
         if entries.count >= capacity { entries.removeLast() }
         // The newest unsent rumor has the highest priority.
         entries.insert(Entry(rumor: rumor, bytes: rumor.encodedBytes, order: nextOrder), at: 0)
         nextOrder += 1
     }
 
-    private static func replaces(_ rumor: Rumor, _ old: Rumor) -> Bool {
+    private static func shouldReplace(with rumor: Rumor, queued old: Rumor) -> Bool {
         guard old.subject.name == rumor.subject.name else { return false }
         switch (rumor, old) {
         case (.suspect(let id, let incarnation, let accuser, _), .suspect(let other, let before, let first, _)):

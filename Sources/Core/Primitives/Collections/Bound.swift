@@ -43,11 +43,11 @@ public struct Bound: Hashable, Sendable {
 
 extension Collection {
     /// Splits the collection into consecutive parts that each stay within `bound`.
-    @inlinable public func parts(within bound: Bound, cost: (Element) -> Int) -> [SubSequence] {
+    @inlinable public func splitIntoBatches(within bound: Bound, cost: (Element) -> Int) -> [SubSequence] {
         var parts: [SubSequence] = []
         var remaining = self[...]
         while !remaining.isEmpty {
-            let part = remaining.firstPart(within: bound, cost: cost)
+            let part = remaining.longestPrefix(within: bound, cost: cost)
             parts.append(part)
             remaining = remaining[part.endIndex...]
         }
@@ -55,7 +55,7 @@ extension Collection {
     }
 
     /// Returns the longest prefix that stays within `bound`.
-    @inlinable public func firstPart(within bound: Bound, cost: (Element) -> Int) -> SubSequence {
+    @inlinable public func longestPrefix(within bound: Bound, cost: (Element) -> Int) -> SubSequence {
         var budget = bound.budget
         return prefix { budget.reserve(cost($0)) }
     }

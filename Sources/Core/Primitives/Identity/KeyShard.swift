@@ -18,9 +18,9 @@ public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
     /// Finds the shard of a key by hashing the namespace and the key with FNV-1a, folded to 8 bits.
     public init(of key: String, in namespace: Namespace) {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
-        func mix(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
-        mix(namespace.rawValue)
-        for byte in key.utf8 { mix(byte) }
+        func mixIntoHash(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
+        mixIntoHash(namespace.rawValue)
+        for byte in key.utf8 { mixIntoHash(byte) }
         hash ^= hash >> 32
         hash ^= hash >> 16
         rawValue = UInt8(truncatingIfNeeded: hash ^ (hash >> 8))

@@ -53,7 +53,7 @@ public struct JSONPullParser: Sendable {
     // MARK: Values
 
     /// Returns the kind of the next value without consuming the value.
-    public mutating func peek() throws(JSONError) -> Kind {
+    public mutating func peekValueKind() throws(JSONError) -> Kind {
         skipWhitespace()
         guard position < end else { throw syntaxError("unexpected end of input; expected a value") }
         switch bytes[position] {
@@ -70,7 +70,7 @@ public struct JSONPullParser: Sendable {
     /// Validates and consumes the next value, and returns its byte range.
     @discardableResult
     public mutating func skipValue() throws(JSONError) -> Range<Int> {
-        let kind = try peek()
+        let kind = try peekValueKind()
         let start = position
         switch kind {
         case .string: _ = try scanString()
@@ -84,18 +84,18 @@ public struct JSONPullParser: Sendable {
         case .array:
             try beginArray()
             var isFirst = true
-            while try nextElement(isFirst: &isFirst) { try skipValue() }
+            while try advanceToNextElement(isFirst: &isFirst) { try skipValue() }
         }
         return start..<position
     }
 
-    /// Reads the next value. The caller must have checked with `peek` that the value is a string.
+    /// Reads the next value. The caller must have checked with `peekValueKind` that the value is a string.
     public mutating func readString() throws(JSONError) -> String {
         let string = try scanString()
         return decodedText(of: string)
     }
 
-    /// Reads the next value, which `peek` must have identified as a number. Returns infinity if the number is too large
+    /// Reads the next value, which `peekValueKind` must have identified as a number. Returns infinity if the number is too large
     /// for a `Double`.
     public mutating func readNumber() throws(JSONError) -> Double {
         let start = position
@@ -104,7 +104,7 @@ public struct JSONPullParser: Sendable {
     }
 
     /// Throws if any input other than whitespace remains.
-    public mutating func finish() throws(JSONError) {
+    public mutating func expectEndOfInput() throws(JSONError) {
         skipWhitespace()
         guard position == end else { throw syntaxError("unexpected data after the JSON value") }
     }
@@ -129,7 +129,7 @@ public struct JSONPullParser: Sendable {
     }
 
     private mutating func scanKey(isFirst: inout Bool) throws(JSONError) -> ScannedString? {
-        guard try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return nil }
+        guard try advanceToNextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return nil }
         guard position < end, bytes[position] == UInt8(ascii: "\"") else {
             throw syntaxError("expected a field name in double quotes")
         }
@@ -141,11 +141,11 @@ public struct JSONPullParser: Sendable {
 
     /// Returns whether the array has another element. If not, consumes the closing bracket. Pass true as `isFirst` on
     /// the first call.
-    public mutating func nextElement(isFirst: inout Bool) throws(JSONError) -> Bool {
-        try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "]"))
+    public mutating func advanceToNextElement(isFirst: inout Bool) throws(JSONError) -> Bool {
+        try advanceToNextMember(isFirst: &isFirst, closing: UInt8(ascii: "]"))
     }
 
-    private mutating func nextMember(isFirst: inout Bool, closing: UInt8) throws(JSONError) -> Bool {
+    private mutating func advanceToNextMember(isFirst: inout Bool, closing: UInt8) throws(JSONError) -> Bool {
         skipWhitespace()
         guard position < end else {
             throw syntaxError("unterminated \(closing == UInt8(ascii: "}") ? "object" : "array")")
@@ -183,7 +183,7 @@ public struct JSONPullParser: Sendable {
     /// Advances to the member or element `step` of the next value. Returns false if there is no such member or element.
     private mutating func descend(into step: Substring) throws(JSONError) -> Bool {
         var isFirst = true
-        switch try peek() {
+        switch try peekValueKind() {
         case .object:
             try beginObject()
             while let key = try scanKey(isFirst: &isFirst) {
@@ -193,7 +193,7 @@ public struct JSONPullParser: Sendable {
         case .array:
             guard var remaining = Int(step), remaining >= 0 else { return false }
             try beginArray()
-            while try nextElement(isFirst: &isFirst) {
+            while try advanceToNextElement(isFirst: &isFirst) {
                 if remaining == 0 { return true }
                 try skipValue()
                 remaining -= 1

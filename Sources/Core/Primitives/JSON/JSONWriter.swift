@@ -18,7 +18,7 @@ public struct JSONWriter: Sendable {
     }
 
     /// Returns `value` encoded as a complete JSON document.
-    @inlinable public static func bytes(of value: some JSONWritable, reserving capacity: Int = 512) -> [UInt8] {
+    @inlinable public static func encodedBytes(of value: some JSONWritable, reserving capacity: Int = 512) -> [UInt8] {
         var json = JSONWriter(reserving: capacity)
         value.write(to: &json)
         return json.bytes

@@ -20,7 +20,7 @@ public struct DurationSketch: Hashable, Sendable {
     public var total: UInt64 { counts.reduce(0) { $0 + UInt64($1) } }
 
     public mutating func add(_ duration: Duration) {
-        let bucket = Self.bucket(of: duration.nanoseconds / 1000)
+        let bucket = Self.bucketIndex(ofMicroseconds: duration.nanoseconds / 1000)
         if bucket >= counts.count { counts += Array(repeating: 0, count: bucket + 1 - counts.count) }
         if counts[bucket] < .max { counts[bucket] += 1 }
     }
@@ -43,7 +43,7 @@ public struct DurationSketch: Hashable, Sendable {
         var cumulative: UInt64 = 0
         for (bucket, count) in counts.enumerated() {
             cumulative += UInt64(count)
-            if cumulative >= rank { return .microseconds(Self.midpoint(of: bucket)) }
+            if cumulative >= rank { return .microseconds(Self.midpoint(ofBucket: bucket)) }
         }
         return nil
     }
@@ -52,20 +52,22 @@ public struct DurationSketch: Hashable, Sendable {
     public var mean: Duration? {
         let total = total
         guard total > 0 else { return nil }
-        let sum = counts.enumerated().reduce(0.0) { $0 + Double($1.element) * Double(Self.midpoint(of: $1.offset)) }
+        let sum = counts.enumerated().reduce(0.0) {
+            $0 + Double($1.element) * Double(Self.midpoint(ofBucket: $1.offset))
+        }
         return .microseconds(Int64(sum / Double(total)))
     }
 
     /// Returns the bucket index of a duration. Values below 8 have one bucket each. For larger values, the three bits
     /// after the leading 1 select the bucket within the power of two.
-    private static func bucket(of microseconds: Int64) -> Int {
+    private static func bucketIndex(ofMicroseconds microseconds: Int64) -> Int {
         guard microseconds >= 8 else { return Int(max(0, microseconds)) }
         let exponent = 63 - microseconds.leadingZeroBitCount
         let fraction = Int(microseconds >> (exponent - 3)) & 7
         return min((exponent - 2) * 8 + fraction, bucketCount - 1)
     }
 
-    private static func midpoint(of bucket: Int) -> Int64 {
+    private static func midpoint(ofBucket bucket: Int) -> Int64 {
         guard bucket >= 8 else { return Int64(bucket) }
         let exponent = bucket / 8 + 2
         let low = Int64(8 + bucket % 8) << (exponent - 3)

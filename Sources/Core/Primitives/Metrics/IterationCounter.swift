@@ -8,5 +8,5 @@ public enum IterationCounter {
     nonisolated(unsafe) public static var listener: Listener?
 
     @inlinable
-    public static func record(_ count: Int = 1) { listener?(count) }
+    public static func recordIterations(_ count: Int = 1) { listener?(count) }
 }

@@ -7,9 +7,9 @@ public struct MeanDurations: Sendable {
     public init() {}
 
     /// Returns the estimated run time of a type, or `Limits.assumedDuration` if the type has no samples.
-    public func mean(of type: String) -> Duration { means[type] ?? Limits.assumedDuration }
+    public func meanDuration(ofType type: String) -> Duration { means[type] ?? Limits.assumedDuration }
 
-    public func isMeasured(_ type: String) -> Bool { means[type] != nil }
+    public func hasSamples(forType type: String) -> Bool { means[type] != nil }
 
     public mutating func record(_ duration: Duration, of type: String) {
         if means.count >= Limits.measuredTypes, means[type] == nil { means.removeAll() }

@@ -25,13 +25,13 @@ public struct SlidingWindow<Bucket: Sendable>: Sendable {
         currentNumber = number
     }
 
-    public mutating func record(at now: Instant, _ change: (inout Bucket) -> Void) {
+    public mutating func updateCurrentBucket(at now: Instant, _ change: (inout Bucket) -> Void) {
         advance(to: now)
-        record(change)
+        updateNewestBucket(change)
     }
 
     /// Updates the newest bucket, as of the last call to `advance(to:)`.
-    public mutating func record(_ change: (inout Bucket) -> Void) { change(&buckets[buckets.count - 1]) }
+    public mutating func updateNewestBucket(_ change: (inout Bucket) -> Void) { change(&buckets[buckets.count - 1]) }
 
     /// Returns whether all recorded measurements have left the window.
     public func isExpired(at now: Instant) -> Bool { bucketNumber(at: now) - currentNumber >= Self.bucketCount }

@@ -3,7 +3,7 @@ extension Task where Success == Never, Failure == Never {
     ///
     /// - Returns: False if the task was cancelled.
     @discardableResult
-    public static func pause(for duration: Duration) async -> Bool {
+    public static func sleepUntilElapsedOrCancelled(for duration: Duration) async -> Bool {
         do {
             try await sleep(for: duration)
             return true

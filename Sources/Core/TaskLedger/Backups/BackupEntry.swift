@@ -24,10 +24,10 @@ public enum BackupEntry: Hashable, Sendable {
     public var position: BackupPosition {
         switch self {
         case .key(let binding): .key(binding.name.shard, binding.name)
-        case .task(let record): .after(record.id)
+        case .task(let record): .afterTask(record.id)
         case .workflowHeader(let record): .task(record.id, step: TaskID(high: 0, low: 0))
         case .step(let record): .task(record.spec.workflow?.workflow ?? record.id, step: record.id)
-        case .workflowTrailer(let id, _): .after(id)
+        case .workflowTrailer(let id, _): .afterTask(id)
         }
     }
 
@@ -35,7 +35,8 @@ public enum BackupEntry: Hashable, Sendable {
     public var shard: KeyShard? {
         switch self {
         case .key(let binding): binding.name.shard
-        case .task(let record), .workflowHeader(let record): OrphanedCopy.shard(of: record.id, record.spec)
+        case .task(let record), .workflowHeader(let record):
+            OrphanedCopy.adoptingShard(for: record.id, spec: record.spec)
         case .step, .workflowTrailer: nil
         }
     }
@@ -58,13 +59,13 @@ public enum BackupPosition: Hashable, Sendable {
     public static let start = BackupPosition.key(KeyShard(rawValue: 0), nil)
 
     /// Returns the position after a task, or after all entries of a workflow.
-    public static func after(_ id: TaskID) -> BackupPosition { .task(id, step: TaskID(high: .max, low: .max)) }
+    public static func afterTask(_ id: TaskID) -> BackupPosition { .task(id, step: TaskID(high: .max, low: .max)) }
 
     /// The ID of the task or workflow at this position, or nil at a key.
     public var id: TaskID? { if case .task(let id, _) = self { id } else { nil } }
 
     /// The workflow that is only partly exported at this position, if any.
-    public var incompleteWorkflow: TaskID? { id.flatMap { self == .after($0) ? nil : $0 } }
+    public var incompleteWorkflow: TaskID? { id.flatMap { self == .afterTask($0) ? nil : $0 } }
 
     /// Returns whether this position comes before `other`. Keys of the same shard are not compared, because one ledger
     /// exports them all in its own order.

@@ -10,7 +10,7 @@ extension OwnedLedger {
         !primary.state.contains(id) && !primary.state.evictions.contains(id)
     }
 
-    func awaitsSteps(_ root: TaskID?) -> Bool {
+    func awaitsRestoredSteps(ofWorkflow root: TaskID?) -> Bool {
         root.flatMap { primary.state.tasks.withRecord($0) { $0.awaitsSteps } } ?? false
     }
 
@@ -45,7 +45,7 @@ extension OwnedLedger {
     /// primary has it too.
     mutating func markParentsPendingRestore(at now: Instant) {
         let mark = KeyBinding(
-            name: OrphanedCopy.restoreMarker(of: primary.id), body: BodyDigest(high: 0, low: 0),
+            name: OrphanedCopy.restoreMarkerKey(of: primary.id), body: BodyDigest(high: 0, low: 0),
             task: TaskID(high: 0, low: 0), expiresAt: now + Limits.restoreGracePeriod)
         bindKeys([mark])
     }

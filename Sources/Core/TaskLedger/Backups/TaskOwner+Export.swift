@@ -55,7 +55,7 @@ extension TaskOwner {
     public mutating func export(
         _ request: ExportRequest, request number: UInt64, at now: Instant, timestamp: Timestamp
     ) -> ExportPart? {
-        guard let index = index(of: request.ledger), !ledgers[index].recovery.isScanning else { return nil }
+        guard let index = ledgerIndex(of: request.ledger), !ledgers[index].recovery.isScanning else { return nil }
         // Use the clock too, because the newest task may have been evicted while its key is still bound.
         let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
         var builder = ExportPartBuilder(
@@ -107,12 +107,12 @@ private struct ExportPartBuilder {
             guard addSteps(of: root, after: step, ledger) else { return }
         }
         var last = request.after.id
-        while let record = ledger.primary.state.tasks.next(after: last) {
+        while let record = ledger.primary.state.tasks.firstRecord(after: last) {
             last = record.id
             if record.spec.isWorkflow {
                 guard addEntry(.workflowHeader(record)), addSteps(of: record, after: nil, ledger) else { return }
             } else if let root = record.spec.workflow?.workflow, ledger.primary.state.contains(root) {
-                guard addEntry(nil, at: .after(record.id)) else { return }
+                guard addEntry(nil, at: .afterTask(record.id)) else { return }
             } else {
                 guard addEntry(.task(exportedRecord(record))) else { return }
             }

@@ -59,13 +59,13 @@ extension TaskOwner {
     public mutating func checkPresence(
         of ids: [TaskID], in ledger: LedgerID, request: UInt64, at now: Instant
     ) -> [TaskPresence]? {
-        guard let index = index(of: ledger) else { return nil }
+        guard let index = ledgerIndex(of: ledger) else { return nil }
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         let state = ledgers[index].primary.state
         return ids.map { id in
             if state.contains(id) { return .present }
             if state.evictions.contains(id) { return .evicted }
-            return state.evictions.mayContain(id) && !state.mayHaveMissed(id, in: ledger, at: now)
+            return state.evictions.mayContain(id) && !state.mayHaveLostTask(id, in: ledger, at: now)
                 ? .possiblyEvicted : .unknown
         }
     }
@@ -78,7 +78,7 @@ extension TaskOwner {
     public mutating func restore(
         _ entries: [BackupEntry], into ledger: LedgerID, request: UInt64, at now: Instant, timestamp: Timestamp
     ) -> RestoreDecision {
-        guard let index = index(of: ledger), !ledgers[index].mayBeDeleted, !ledgers[index].recovery.isScanning,
+        guard let index = ledgerIndex(of: ledger), !ledgers[index].mayBeDeleted, !ledgers[index].recovery.isScanning,
             entries.compactMap(\.shard).allSatisfy({ ledgers[index].shards.acceptsKeys(of: $0) })
         else { return .retryLater }
         var (unfinished, keys): ([TaskSpec], [KeyBinding]) = ([], [])
@@ -109,7 +109,7 @@ extension TaskOwner {
         switch entry {
         case .key: break
         case .task(var task), .step(var task):
-            if case .step = entry, !ledgers[index].awaitsSteps(entry.position.id) { return }
+            if case .step = entry, !ledgers[index].awaitsRestoredSteps(ofWorkflow: entry.position.id) { return }
             guard ledgers[index].isUnknownTask(task.id) else { return }
             let failure = task.status.isFinal ? nil : ledgers[index].restoreFailure(for: task, at: now, timestamp)
             task.prepareForRestore(failingWith: failure, at: timestamp)
@@ -124,7 +124,8 @@ extension TaskOwner {
             recordRestored(root, in: index)
             counts.workflows += 1
         case .workflowTrailer(let id, let exported):
-            guard ledgers[index].awaitsSteps(id), let header = ledgers[index].primary.state[id] else { return }
+            guard ledgers[index].awaitsRestoredSteps(ofWorkflow: id), let header = ledgers[index].primary.state[id]
+            else { return }
             var root = exported ?? header
             if exported == nil {
                 root.isBeingRestored = false
@@ -139,19 +140,19 @@ extension TaskOwner {
                 root.isCancelRequested = root.isCancelRequested || header.isCancelRequested || isReplaced
             }
             recordRestored(root, in: index)
-            if !root.status.isFinal { parents.add(blocked: root) }
+            if !root.status.isFinal { parents.addBlockedTask(root) }
             dirtyWorkflows.insert(id)
         }
     }
 
     private mutating func recordRestored(_ task: TaskRecord, in index: Int) {
-        record(.restored(task), in: index, then: task.status.isFinal ? .ended(task.id) : nil)
+        appendEvent(.restored(task), in: index, then: task.status.isFinal ? .ended(task.id) : nil)
     }
 
     /// Returns whether an unknown parent task may still arrive in a later part of a backup.
     func awaitsRestoredParents(at now: Instant) -> Bool {
         ledgers.indices.contains { index in
-            let name = OrphanedCopy.restoreMarker(of: ledgers[index].primary.id)
+            let name = OrphanedCopy.restoreMarkerKey(of: ledgers[index].primary.id)
             return ledgers[index].primary.state.keys[name].map { $0.expiresAt > now } ?? false
         }
     }

@@ -12,14 +12,14 @@ struct Boxed<Value: Boxable>: Hashable, Sendable {
     var value: Value? { storage.first }
 
     /// Returns a field of the stored value, or nil if the value is the default.
-    func get<Field>(_ field: (Value) -> Field) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
+    func readField<Field>(_ field: (Value) -> Field) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
 
-    func get<Field>(_ field: (Value) -> Field?) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
+    func readField<Field>(_ field: (Value) -> Field?) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
 
     /// Mutates the value, and frees the storage if the value becomes the default.
     ///
     /// - Parameter isDefault: Whether `change` sets a field to its default.
-    mutating func set(isDefault: Bool, _ change: (inout Value) -> Void) {
+    mutating func updateValue(isDefault: Bool, _ change: (inout Value) -> Void) {
         if storage.isEmpty {
             guard !isDefault else { return }
             storage.append(Value())

@@ -53,7 +53,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
     // MARK: Lookup
 
     /// Returns the index of the last chunk whose lower bound is at most `key`, or 0 if there is no such chunk.
-    private func chunk(for key: Element.Key) -> Int {
+    private func chunkIndex(for key: Element.Key) -> Int {
         // Check the last chunk first, because new keys are nearly always the largest.
         guard let last = chunks.last, key < last.lowerBound else { return chunks.count - 1 }
         var low = 0
@@ -81,7 +81,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
     /// Returns the position of the element with this key, or nil if there is none. The key must be unique.
     func position(of key: Element.Key) -> Position? {
         guard !chunks.isEmpty else { return nil }
-        let chunk = chunk(for: key)
+        let chunk = chunkIndex(for: key)
         let offset = offset(of: key, in: chunk, isAfterEqual: false)
         guard offset < chunks[chunk].elements.count, chunks[chunk].elements[offset].key == key else { return nil }
         return Position(chunk: chunk, offset: offset)
@@ -91,7 +91,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
     func position(after key: Element.Key?) -> Position? {
         guard !chunks.isEmpty else { return nil }
         guard let key else { return Position(chunk: 0, offset: 0) }
-        let chunk = chunk(for: key)
+        let chunk = chunkIndex(for: key)
         return normalized(Position(chunk: chunk, offset: offset(of: key, in: chunk, isAfterEqual: true)))
     }
 
@@ -99,7 +99,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
     func position(before key: Element.Key?) -> Position? {
         guard let last = chunks.last else { return nil }
         guard let key else { return Position(chunk: chunks.count - 1, offset: last.elements.count - 1) }
-        var chunk = chunk(for: key)
+        var chunk = chunkIndex(for: key)
         var offset = offset(of: key, in: chunk, isAfterEqual: false)
         while offset == 0 {
             guard chunk > 0 else { return nil }
@@ -130,7 +130,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         count += 1
         let key = element.key
         guard !chunks.isEmpty else { return insertChunk(with: element, at: 0) }
-        var chunk = chunk(for: key)
+        var chunk = chunkIndex(for: key)
         var offset = offset(of: key, in: chunk, isAfterEqual: true)
         if chunks[chunk].elements.count >= capacity {
             if offset == chunks[chunk].elements.count { return insertChunk(with: element, at: chunk + 1) }

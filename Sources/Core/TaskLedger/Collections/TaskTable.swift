@@ -15,8 +15,8 @@ public struct TaskTable: Sequence, Sendable {
     func contains(_ id: TaskID) -> Bool { records.position(of: id) != nil }
 
     /// Returns the first task with a greater ID, or the first task if `id` is nil.
-    func next(after id: TaskID?) -> TaskRecord? {
-        IterationCounter.record()
+    func firstRecord(after id: TaskID?) -> TaskRecord? {
+        IterationCounter.recordIterations()
         return records.position(after: id).map { records[$0] }
     }
 
@@ -41,13 +41,13 @@ public struct TaskTable: Sequence, Sendable {
         records.position(of: id).map { change(&records[$0]) }
     }
 
-    func newest(before id: TaskID?) -> TaskID? { records.position(before: id).map { records[$0].id } }
+    func newestTaskID(before id: TaskID?) -> TaskID? { records.position(before: id).map { records[$0].id } }
 
     /// Visits the tasks before `id` (all tasks if nil), newest first, until `shouldStop` returns true.
-    func forEachNewest(before id: TaskID?, until shouldStop: (TaskRecord) -> Bool) {
+    func forEachNewestFirst(before id: TaskID?, until shouldStop: (TaskRecord) -> Bool) {
         var position = records.position(before: id)
         while let current = position, !shouldStop(records[current]) {
-            IterationCounter.record()
+            IterationCounter.recordIterations()
             position = records.position(before: current)
         }
     }
@@ -55,7 +55,7 @@ public struct TaskTable: Sequence, Sendable {
     public struct Iterator: IteratorProtocol {
         fileprivate var records: SortedChunks<TaskRecord>.Iterator  // Bound: the owner's capacity.
         public mutating func next() -> TaskRecord? {
-            IterationCounter.record()
+            IterationCounter.recordIterations()
             return records.next()
         }
     }

@@ -40,13 +40,14 @@ enum PackedKeyName: Hashable, Comparable, Sendable {
     var cost: Int {
         switch self {
         case .uuid, .uppercaseUUID: 0
-        case .key(let key): Self.cost(key)
-        case .ordered(let name): 48 + Self.cost(name.key) + Self.cost(name.orderingKey ?? "")
+        case .key(let key): Self.estimatedHeapBytes(of: key)
+        case .ordered(let name):
+            48 + Self.estimatedHeapBytes(of: name.key) + Self.estimatedHeapBytes(of: name.orderingKey ?? "")
         }
     }
 
     /// Returns the approximate heap memory of a string in bytes. Short strings are stored inline.
-    private static func cost(_ text: String) -> Int { text.utf8.count < 16 ? 0 : 48 + text.utf8.count }
+    private static func estimatedHeapBytes(of text: String) -> Int { text.utf8.count < 16 ? 0 : 48 + text.utf8.count }
 
     static func == (a: PackedKeyName, b: PackedKeyName) -> Bool {
         switch (a, b) {
@@ -149,7 +150,7 @@ struct KeyTable: Sendable {
         var chains: [UInt32] = []
         var count = 0
 
-        func chain(of hash: Int) -> Int {
+        func chainIndex(forHash hash: Int) -> Int {
             let baseSize = 1 << (Int.bitWidth - 1 - chains.count.leadingZeroBitCount)
             let chain = hash & (2 * baseSize - 1)
             return chain < chains.count ? chain : hash & (baseSize - 1)
@@ -166,7 +167,7 @@ struct KeyTable: Sendable {
     private(set) var count = 0
 
     /// Returns whether the cell holds a binding that expires at `time`. The cell may have been reused or freed.
-    func bindingExpires(_ cellIndex: UInt32, at time: Instant) -> Bool {
+    func hasBinding(inCell cellIndex: UInt32, expiringAt time: Instant) -> Bool {
         let (block, offset) = (Int(cellIndex) / Self.blockCells, Int(cellIndex) % Self.blockCells)
         return offset < blocks[block].cells.count && blocks[block].cells[offset].expiresAt == time
     }
@@ -179,7 +180,7 @@ struct KeyTable: Sendable {
     func cellIndex(of name: PackedKeyName, in shard: KeyShard) -> UInt32? {
         let shard = Int(shard.rawValue)
         guard shards[shard].count > 0 else { return nil }
-        var cellIndex = shards[shard].chains[shards[shard].chain(of: name.hashValue)]
+        var cellIndex = shards[shard].chains[shards[shard].chainIndex(forHash: name.hashValue)]
         while cellIndex != Self.endOfChain {
             if self[cellIndex].name == name { return cellIndex }
             cellIndex = self[cellIndex].next
@@ -212,7 +213,7 @@ struct KeyTable: Sendable {
     }
 
     private mutating func linkCell(_ cellIndex: UInt32, in shard: Int) {
-        let chain = shards[shard].chain(of: self[cellIndex].name.hashValue)
+        let chain = shards[shard].chainIndex(forHash: self[cellIndex].name.hashValue)
         self[cellIndex].next = shards[shard].chains[chain]
         shards[shard].chains[chain] = cellIndex
     }
@@ -234,7 +235,7 @@ struct KeyTable: Sendable {
 
     mutating func remove(_ cellIndex: UInt32) {
         let shard = Int(self[cellIndex].shard.rawValue)
-        let chain = shards[shard].chain(of: self[cellIndex].name.hashValue)
+        let chain = shards[shard].chainIndex(forHash: self[cellIndex].name.hashValue)
         let next = self[cellIndex].next
         if shards[shard].chains[chain] == cellIndex {
             shards[shard].chains[chain] = next

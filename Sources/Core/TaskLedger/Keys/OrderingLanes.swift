@@ -36,24 +36,24 @@ struct OrderingLanes: Sendable {
         shards[Int(KeyShard(of: key, in: .ordering).rawValue)][ExactText(key)]
     }
 
-    func isFirst(_ id: TaskID, of key: String) -> Bool { lane(of: key)?.first?.id == id }
+    func isFirstTask(_ id: TaskID, forKey key: String) -> Bool { lane(of: key)?.first?.id == id }
 
-    func first(of key: String) -> TaskID? { lane(of: key)?.first?.id }
+    func firstTask(forKey key: String) -> TaskID? { lane(of: key)?.first?.id }
 
     /// Visits each key of a shard that has several tasks, in no particular order, with its first few tasks and its length.
     ///
     /// - Returns: the number of keys in the shard.
-    func forEachContended(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
+    func forEachContendedLane(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
         for (key, lane) in shards[shard] where lane.count > 1 {
             visit(key.text, lane.prefix(Limits.examinedTasksPerLane).map(\.id), lane.count)
         }
         return shards[shard].count
     }
 
-    func last(of key: String) -> TaskID? { lane(of: key)?.last?.id }
+    func lastTask(forKey key: String) -> TaskID? { lane(of: key)?.last?.id }
 
     /// Returns the number of tasks ahead of this task in its lane.
-    func count(before id: TaskID, of key: String) -> Int { lane(of: key)?.firstIndex { $0.id == id } ?? 0 }
+    func taskCount(aheadOf id: TaskID, forKey key: String) -> Int { lane(of: key)?.firstIndex { $0.id == id } ?? 0 }
 
     /// Returns all tasks of a key's lane, in order.
     func tasks(of key: String) -> [TaskID] { lane(of: key)?.map(\.id) ?? [] }

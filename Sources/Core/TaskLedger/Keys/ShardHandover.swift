@@ -103,7 +103,7 @@ struct ShardHandover: Sendable {
 
     /// Skips leading shards that have no keys to ship.
     private mutating func skipEmptyShards(_ keys: KeyBindings) {
-        while let move = remainingMoves.first, lastShippedKey == nil, keys.isEmpty(move.shard) {
+        while let move = remainingMoves.first, lastShippedKey == nil, keys.isShardEmpty(move.shard) {
             remainingMoves.removeFirst()
         }
     }

@@ -159,7 +159,7 @@ public struct LeaseHolder: Sendable {
     ///
     /// If the attempt has not arrived yet, rejects its token and reports it as stopped, because the owner waits for a
     /// report.
-    public mutating func stop(_ attempt: AttemptID, timestamp: Timestamp, into effects: inout [LeaseEffect]) {
+    public mutating func stopAttempt(_ attempt: AttemptID, timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         if let index = held.firstIndex(where: { $0.attempt == attempt }) {
             held.remove(at: index)
             recordOutcome(attempt, .stopped, &effects)

@@ -220,7 +220,7 @@ public struct OfferBook: Sendable {
         let old = owner.items
         owner.items = [:]
         for offer in offers.tasks where !owner.requestedTasks.contains(offer.id) {
-            var item = makeItem(offer, from: name, owner.number)
+            var item = makeReadyQueueItem(offer, from: name, owner.number)
             if let known = old[offer.id] {
                 if known.isEquivalent(item) { item = known } else { ready.remove(known) }
             }
@@ -240,7 +240,7 @@ public struct OfferBook: Sendable {
     ///
     /// Among tasks of equal age, this node's tasks come first, followed by each other owner's in turn. A worker that
     /// leases several tasks therefore needs requests to few owners.
-    private func makeItem(_ offer: Offer, from name: NodeName, _ number: LedgerID) -> ReadyQueue.Item {
+    private func makeReadyQueueItem(_ offer: Offer, from name: NodeName, _ number: LedgerID) -> ReadyQueue.Item {
         let grain = Limits.offerAge.nanoseconds
         let remainder = (offer.enqueuedAt.nanoseconds % grain + grain) % grain
         return ReadyQueue.Item(
@@ -298,7 +298,7 @@ public struct OfferBook: Sendable {
     public func tasksAhead(of id: TaskID, from owner: NodeName) -> TasksAhead {
         var ahead = TasksAhead(counts: [:], isMore: true)
         var left = owners.mapValues(\.items.count)
-        for item in ready.peek(ready.count) {
+        for item in ready.peekItems(limit: ready.count) {
             if item.id == id {
                 ahead.isMore = false
                 break

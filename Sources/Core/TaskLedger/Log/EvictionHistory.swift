@@ -33,13 +33,13 @@ public struct EvictionHistory: Sendable {
         order.append(record.id)
         while order.count > Limits.rememberedEvictions, let oldest = order.popFirst() {
             recent[oldest] = nil
-            raiseHorizon(to: oldest)
+            raiseHighestEvictedID(to: oldest)
         }
         if !record.spec.isWorkflow { counts[record.status.rawValue] &+= 1 }
     }
 
     /// Records that tasks up to `id` may have been evicted, and replaces the counts if they are given.
-    mutating func raiseHorizon(to id: TaskID?, counts: TaskCounts? = nil) {
+    mutating func raiseHighestEvictedID(to id: TaskID?, counts: TaskCounts? = nil) {
         horizon = [id, horizon].compactMap(\.self).max()
         if let counts { self.counts = counts }
     }

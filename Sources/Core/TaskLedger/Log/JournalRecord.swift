@@ -151,11 +151,11 @@ public struct StoredLedgers: Sendable {
                 throw .gap(id, after: .start, found: first.position)
             }
             let allowsGap = ledgersWithGap.contains(id)
-            try Self.add(entries, committed, to: &stored.held, allowsGap: allowsGap)
-            try Self.add(entries, committed, to: &stored.snapshot, allowsGap: allowsGap)
+            try Self.replayEntries(entries, committed: committed, to: &stored.held, allowsGap: allowsGap)
+            try Self.replayEntries(entries, committed: committed, to: &stored.snapshot, allowsGap: allowsGap)
         case .entries(_, .incoming, let entries, let committed):
             guard stored.incoming != nil else { throw .missingCopyStart(id) }
-            try Self.add(entries, committed, to: &stored.incoming)
+            try Self.replayEntries(entries, committed: committed, to: &stored.incoming)
         case .seen(_, let term):
             if stored.held == nil, !isInSnapshot, unreadable[id] == nil { stored.held = LedgerCopy(id: id) }
             stored.held?.observeTerm(term)
@@ -178,10 +178,10 @@ public struct StoredLedgers: Sendable {
             for record in records { stored.snapshot?.insert(record) }
         case .copyKeys(_, .incoming, let keys):
             guard stored.incoming != nil else { throw .missingCopyStart(id) }
-            stored.incoming?.bind(keys)
+            stored.incoming?.bindKeys(keys)
         case .copyKeys(_, .snapshot, let keys):
             guard stored.snapshot != nil else { throw .missingCopyStart(id) }
-            stored.snapshot?.bind(keys)
+            stored.snapshot?.bindKeys(keys)
         case .copyEnds(_, .incoming, let committed, let evictedUpTo, let counts):
             guard var copy = stored.incoming else { throw .missingCopyStart(id) }
             copy.recordEvictions(upTo: evictedUpTo, counts: counts)
@@ -203,8 +203,8 @@ public struct StoredLedgers: Sendable {
         }
     }
 
-    private static func add(
-        _ entries: [LedgerEntry], _ committed: UInt64, to copy: inout LedgerCopy?, allowsGap: Bool = false
+    private static func replayEntries(
+        _ entries: [LedgerEntry], committed: UInt64, to copy: inout LedgerCopy?, allowsGap: Bool = false
     ) throws(Corruption) {
         guard var held = copy else { return }
         copy = nil

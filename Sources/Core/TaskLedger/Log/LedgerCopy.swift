@@ -58,8 +58,8 @@ public struct LedgerCopy: Sendable {
     mutating func insert(_ record: TaskRecord) { state.insert(record) }
 
     /// Inserts idempotency keys from a full copy.
-    mutating func bind(_ bindings: [KeyBinding]) {
-        for binding in bindings { state.bind(binding) }
+    mutating func bindKeys(_ bindings: [KeyBinding]) {
+        for binding in bindings { state.bindKey(binding) }
     }
 
     /// Removes expired keys. This needs no ledger entry, because an expired binding has no effect on replicas that keep
@@ -166,7 +166,7 @@ public struct LedgerCopy: Sendable {
         guard sequence < last.sequence else { return [] }
         guard hasEntries(after: sequence), let first = recentEntries.first else { return nil }
         let remaining = recentEntries[Int(sequence + 1 - first.position.sequence)...]
-        return Array(bound.map { remaining.firstPart(within: $0, cost: \.event.cost) } ?? remaining)
+        return Array(bound.map { remaining.longestPrefix(within: $0, cost: \.event.cost) } ?? remaining)
     }
 
     /// Returns the position of the entry with this sequence number, or nil if the entry is not in memory.

@@ -25,7 +25,7 @@ struct LedgerScan: Sendable {
         var keys: [KeyBinding] = []
         var budget = bound.budget
         while shard == nil {
-            if let record = state.tasks.next(after: task), let end, record.id <= end {
+            if let record = state.tasks.firstRecord(after: task), let end, record.id <= end {
                 guard budget.reserve(record.cost) else { return (records, keys) }
                 records.append(record)
                 task = record.id

@@ -34,12 +34,14 @@ public struct LedgerState: Sendable {
     private(set) var detached: Set<TaskID> = []  // Bound: one entry per task.
 
     mutating func recordEvictions(upTo id: TaskID?, counts: TaskCounts? = nil) {
-        evictions.raiseHorizon(to: id, counts: counts)
+        evictions.raiseHighestEvictedID(to: id, counts: counts)
     }
 
     public init() {}
 
-    func nextUrgent(after mark: UrgentTaskKey?) -> UrgentTaskKey? { urgent.position(after: mark).map { urgent[$0] } }
+    func nextUrgentTask(after mark: UrgentTaskKey?) -> UrgentTaskKey? {
+        urgent.position(after: mark).map { urgent[$0] }
+    }
 
     /// The tasks that are leased to an executor, sorted by ID.
     public var leased: [TaskID] { processing.sorted() }
@@ -72,16 +74,16 @@ public struct LedgerState: Sendable {
         switch event {
         case .accepted(let acceptance):
             guard !contains(acceptance.id) else { return }
-            accept(acceptance)
+            addAcceptedTask(acceptance)
         case .restored(let record): restore(record)
         case .acceptedTogether(let acceptances):
-            for acceptance in acceptances where !contains(acceptance.id) { accept(acceptance) }
+            for acceptance in acceptances where !contains(acceptance.id) { addAcceptedTask(acceptance) }
         case .keysBound(let bindings):
             for binding in bindings { keys.bind(binding, at: nil) }
         case .callbackCreated(let id, let acceptance):
             applyEvent(to: id, event)
             // Accept the delivery even if the finished task is missing, which can happen during a full copy.
-            if !contains(acceptance.id) { accept(acceptance) }
+            if !contains(acceptance.id) { addAcceptedTask(acceptance) }
         case .amended(let id, let amendment):
             applyEvent(to: id, event)
             if let binding = amendment.binding { keys.bind(binding, at: nil) }
@@ -94,13 +96,13 @@ public struct LedgerState: Sendable {
         }
     }
 
-    private mutating func accept(_ acceptance: Acceptance) {
+    private mutating func addAcceptedTask(_ acceptance: Acceptance) {
         var record = TaskRecord(acceptance)
         if let key = record.spec.orderingKey {
             record.ordinal = lanes.append(record.id, to: key)
-            if !lanes.isFirst(record.id, of: key) { record.block() }
+            if !lanes.isFirstTask(record.id, forKey: key) { record.blockOnOrderingKey() }
         }
-        add(record)
+        addNewRecord(record)
         if let binding = acceptance.periodBinding { keys.bind(binding, at: nil) }
         if let binding = acceptance.binding { keys.bind(binding, at: acceptance.enqueuedAt) }
     }
@@ -113,9 +115,13 @@ public struct LedgerState: Sendable {
         var record = exported
         if let key = record.spec.orderingKey, !record.status.isFinal {
             record.ordinal = lanes.append(record.id, to: key)
-            if lanes.isFirst(record.id, of: key) { record.unblock() } else { record.block() }
+            if lanes.isFirstTask(record.id, forKey: key) {
+                record.markFirstInOrderingLane()
+            } else {
+                record.blockOnOrderingKey()
+            }
         }
-        add(record)
+        addNewRecord(record)
     }
 
     private mutating func applyEvent(to id: TaskID, _ event: LedgerEvent) {
@@ -131,38 +137,38 @@ public struct LedgerState: Sendable {
         guard let key, wasUnfinished != isUnfinished else { return }
         if isUnfinished {
             let ordinal = lanes.append(id, to: key)
-            let isFirst = lanes.isFirst(id, of: key)
+            let isFirst = lanes.isFirstTask(id, forKey: key)
             update(id) { record in
                 record.ordinal = ordinal
-                if !isFirst { record.block() }
+                if !isFirst { record.blockOnOrderingKey() }
             }
         } else if let next = lanes.remove(id, from: key) {
-            update(next) { $0.unblock() }
+            update(next) { $0.markFirstInOrderingLane() }
             lastUnblockedTask = next
         }
     }
 
     /// Returns whether the task is the first of its ordering lane, or has no ordering key.
     func isFirstInLane(_ record: TaskRecord) -> Bool {
-        record.spec.orderingKey.map { lanes.isFirst(record.id, of: $0) } ?? true
+        record.spec.orderingKey.map { lanes.isFirstTask(record.id, forKey: $0) } ?? true
     }
 
     /// Returns the number of tasks with the same ordering key that are ahead of this task.
-    func countBefore(_ record: TaskRecord) -> Int {
-        record.spec.orderingKey.map { lanes.count(before: record.id, of: $0) } ?? 0
+    func laneTaskCount(aheadOf record: TaskRecord) -> Int {
+        record.spec.orderingKey.map { lanes.taskCount(aheadOf: record.id, forKey: $0) } ?? 0
     }
 
     /// Returns the unfinished tasks with an ordering key, in order.
-    func lane(of key: String) -> [TaskID] { lanes.tasks(of: key) }
+    func taskIDs(withOrderingKey key: String) -> [TaskID] { lanes.tasks(of: key) }
 
-    func firstTask(of key: String) -> TaskID? { lanes.first(of: key) }
+    func firstTask(withOrderingKey key: String) -> TaskID? { lanes.firstTask(forKey: key) }
 
-    /// Visits each ordering key of a shard that has several tasks. See `OrderingLanes.forEachContended`.
+    /// Visits each ordering key of a shard that has several tasks. See `OrderingLanes.forEachContendedLane`.
     func forEachContendedLane(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
-        lanes.forEachContended(inShard: shard, visit)
+        lanes.forEachContendedLane(inShard: shard, visit)
     }
 
-    func lastTask(of key: String) -> TaskID? { lanes.last(of: key) }
+    func lastTask(withOrderingKey key: String) -> TaskID? { lanes.lastTask(forKey: key) }
 
     /// Returns whether the shard has no task with an ordering key that is unfinished or could be retried.
     func hasNoOrderedTasks(in shard: KeyShard) -> Bool { orderedTasksByShard[shard] == nil }
@@ -175,12 +181,12 @@ public struct LedgerState: Sendable {
         guard record.isBlockedByOrderingKey == isFirst, [.blocked, .pending, .scheduled].contains(record.status) else {
             return
         }
-        update(id) { if isFirst { $0.unblock() } else { $0.block() } }
+        update(id) { if isFirst { $0.markFirstInOrderingLane() } else { $0.blockOnOrderingKey() } }
     }
 
-    mutating func pruneKeys(at now: Instant, upTo limit: Int) { keys.prune(at: now, upTo: limit) }
+    mutating func pruneKeys(at now: Instant, upTo limit: Int) { keys.removeExpired(at: now, upTo: limit) }
 
-    mutating func bind(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
+    mutating func bindKey(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
 
     /// Mutates a record in place, without copying it, and updates the ledger's totals.
     private mutating func update(_ id: TaskID, _ change: (inout TaskRecord) -> Void) {
@@ -232,11 +238,11 @@ public struct LedgerState: Sendable {
         if let key = record.spec.orderingKey, !record.status.isFinal {
             lanes.insert(record.id, key, ordinal: record.ordinal)
         }
-        add(record)
+        addNewRecord(record)
         checkInvariants()
     }
 
-    private mutating func add(_ record: TaskRecord) {
+    private mutating func addNewRecord(_ record: TaskRecord) {
         tasks.add(record)
         updateTotals(record.id, TaskGrouping(record), from: nil, to: TaskTotals(record))
     }

@@ -17,12 +17,12 @@ public struct DurabilityMark: Hashable, Sendable {
 /// actions that waited for a commit (rule R5).
 extension TaskOwner {
     /// Removes and returns the records that must be journaled before they can commit. Call this once per turn, before
-    /// `flush`.
-    public mutating func takeUnwritten() -> [JournalRecord] {
+    /// `flushToReplicas`.
+    public mutating func takeUnwrittenJournalRecords() -> [JournalRecord] {
         var records = recordsOfLostLedgers
         recordsOfLostLedgers.removeAll()
         for index in ledgers.indices {
-            let entries = ledgers[index].primary.takeUnwritten()
+            let entries = ledgers[index].primary.takeUnwrittenEntries()
             guard !entries.isEmpty else { continue }
             records.append(
                 .entries(ledgers[index].primary.id, .held, entries, committed: ledgers[index].primary.committed))
@@ -41,12 +41,12 @@ extension TaskOwner {
 
     public mutating func markDurable(_ marks: [DurabilityMark]) {
         for mark in marks {
-            guard let index = index(of: mark.ledger), ledgers[index].primary.term == mark.term else { continue }
+            guard let index = ledgerIndex(of: mark.ledger), ledgers[index].primary.term == mark.term else { continue }
             ledgers[index].primary.markDurable(upTo: mark.sequence)
         }
     }
 
-    /// Performs the actions whose entries are committed. Call this with `flush` after handling any event.
+    /// Performs the actions whose entries are committed. Call this with `flushToReplicas` after handling any event.
     public mutating func applyCommittedActions(into effects: inout [OwnerEffect]) {
         for index in ledgers.indices {
             for action in ledgers[index].primary.takeCommitted() {
@@ -79,24 +79,24 @@ extension TaskOwner {
         invariant(readyCount <= scheduler.ready.count, "every task that is counted as ready is in the ready queue")
     }
 
-    /// Whether `takeUnwritten`, `flush` or `applyCommittedActions` may have work to do.
+    /// Whether `takeUnwrittenJournalRecords`, `flushToReplicas` or `applyCommittedActions` may have work to do.
     public var hasPendingWork: Bool {
         !recordsOfLostLedgers.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasPendingWork }
     }
 
-    /// Whether another `flush` would send more chunks of a full copy.
+    /// Whether another `flushToReplicas` would send more chunks of a full copy.
     public var hasMoreToCopy: Bool { ledgers.contains(where: \.primary.hasMoreToCopy) }
 
     /// Sends new entries to the replicas. Call this once at the end of each turn of the event loop.
     ///
     /// - Parameter copies: Whether to also send one chunk of a full copy.
-    public mutating func flush(
+    public mutating func flushToReplicas(
         isLinked: (NodeName) -> Bool, copies: Bool = true, into effects: inout [OwnerEffect]
     ) {
         var replication: [ReplicationEffect] = []
         var parts = copies ? 1 : 0
         for index in ledgers.indices {
-            ledgers[index].primary.flush(isLinked: isLinked, parts: &parts, into: &replication)
+            ledgers[index].primary.replicateNewEntries(isLinked: isLinked, parts: &parts, into: &replication)
         }
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
     }
@@ -105,19 +105,19 @@ extension TaskOwner {
         _ reply: ReplicaReply, of ledger: LedgerID, from name: NodeName, epoch: UInt32, at now: Instant,
         into effects: inout [OwnerEffect]
     ) {
-        guard let index = index(of: ledger) else { return }
+        guard let index = ledgerIndex(of: ledger) else { return }
         var replication: [ReplicationEffect] = []
         let action = ledgers[index].primary.handle(reply, from: name, epoch: epoch, at: now, into: &replication)
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
         switch action {
         case .none: break
-        case .adopt(let tail): adopt(tail, into: ledger, at: now, effects: &effects)
+        case .adopt(let tail): adoptDivergedEntries(tail, into: ledger, at: now, effects: &effects)
         case .sealed: stepDown(ledger, into: &effects)
         }
     }
 
     public mutating func handleRequestFailure(of ledger: LedgerID, to name: NodeName, epoch: UInt32, at now: Instant) {
-        guard let index = index(of: ledger) else { return }
+        guard let index = ledgerIndex(of: ledger) else { return }
         ledgers[index].primary.handleRequestFailure(to: name, epoch: epoch, at: now)
     }
 

@@ -40,7 +40,7 @@ extension TaskOwner {
                 return
                     "the ready queue records \(owned.readyCountByQueue) tasks of \(owned.primary.id), but a recount gives \(queued)"
             }
-            if let violation = owned.retention.firstViolation(in: owned) ?? timerViolation(in: owned) {
+            if let violation = owned.retention.firstInvariantViolation(in: owned) ?? timerViolation(in: owned) {
                 return violation
             }
             if owned.fencedUntil == nil { unfenced.merge(queued, uniquingKeysWith: +) }
@@ -95,11 +95,11 @@ extension TaskOwner {
         var remaining = scheduler.ready
         for type in scheduler.gates.byType.keys { remaining.setTypeBlocked(false, type) }
         var count = 0
-        while let item = remaining.popLocalType(in: []) {
+        while let item = remaining.popTaskOfLocalType(in: []) {
             guard readyTask(for: item) != nil else { return "\(item.id) is queued, but is not ready" }
             count += 1
         }
-        while let item = remaining.popNonLocalType(in: [], where: { _ in true }) {
+        while let item = remaining.popTaskOfNonLocalType(in: [], where: { _ in true }) {
             guard readyTask(for: item) != nil else { return "\(item.id) is queued for other nodes, but is not ready" }
             count += 1
         }

@@ -19,7 +19,7 @@ extension TaskOwner {
     ) {
         var replication: [ReplicationEffect] = []
         for index in ledgers.indices {
-            ledgers[index].primary.checkFollowers(
+            ledgers[index].primary.checkFollowerTimeouts(
                 at: now, isLinked: isLinked, roundTripAllowance: roundTripAllowance, into: &replication)
             ledgers[index].advanceHandover(into: &effects)
             adoptPostponedTails(in: index, at: now, into: &effects)
@@ -49,7 +49,7 @@ extension TaskOwner {
     /// Handles the result of a shipment. If `isBound` is false, the result is unknown and the keys are sent again.
     public mutating func handleShipmentResult(_ shipment: KeyShipment, isBound: Bool, into effects: inout [OwnerEffect])
     {
-        guard let index = index(of: shipment.from) else { return }
+        guard let index = ledgerIndex(of: shipment.from) else { return }
         ledgers[index].handleShipmentResult(isBound: isBound, view: shipment.view, into: &effects)
     }
 
@@ -58,7 +58,7 @@ extension TaskOwner {
     /// - Parameter request: The effect `accepted(request)` follows once the keys are committed.
     /// - Returns: False if this node is not the ledger's primary, or if the ledger is congested.
     public mutating func receive(_ shipment: KeyShipment, request: UInt64) -> Bool {
-        guard let index = index(of: shipment.to), !ledgers[index].primary.isCongested else { return false }
+        guard let index = ledgerIndex(of: shipment.to), !ledgers[index].primary.isCongested else { return false }
         ledgers[index].bindKeys(shipment.bindings)
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return true

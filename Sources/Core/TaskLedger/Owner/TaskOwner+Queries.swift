@@ -8,13 +8,13 @@ extension TaskOwner {
             ledgers: ledgers, settings: settings, counters: meters.counters, uncommittedOutcomes: uncommittedOutcomes)
     }
 
-    public func task(_ id: TaskID) -> TaskRecord? { ledgers.find(id) { $0 }?.value }
+    public func task(_ id: TaskID) -> TaskRecord? { ledgers.findTask(id) { $0 }?.value }
 
     /// Returns whether one of this node's ledgers has recently evicted the task.
     public func hasEvicted(_ id: TaskID) -> Bool { ledgers.contains { $0.primary.state.evictions.contains(id) } }
 
     /// Returns the ledger of this node that contains the task, if any.
-    public func ledger(of id: TaskID) -> LedgerID? { index(of: id).map { ledgers[$0].primary.id } }
+    public func ledger(containing id: TaskID) -> LedgerID? { ledgerIndex(of: id).map { ledgers[$0].primary.id } }
 
     /// Returns whether the record may be shown to clients. An outcome is visible only once it is committed (rule R5).
     public func isVisible(_ record: TaskRecord) -> Bool {
@@ -22,7 +22,7 @@ extension TaskOwner {
     }
 
     /// Returns the term in which this node is a ledger's primary, or nil if it is not the primary.
-    public func term(of ledger: LedgerID) -> Term? { index(of: ledger).map { ledgers[$0].primary.term } }
+    public func term(of ledger: LedgerID) -> Term? { ledgerIndex(of: ledger).map { ledgers[$0].primary.term } }
 
     public var ownedLedgers: [LedgerID] { ledgers.map(\.primary.id) }
 
@@ -32,18 +32,20 @@ extension TaskOwner {
     }
 
     public func unfinishedCount(of ledger: LedgerID) -> Int? {
-        index(of: ledger).map { ledgers[$0].primary.state.usage.unfinishedCount }
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.state.usage.unfinishedCount }
     }
 
     /// The approximate size of all tasks and keys in bytes.
     public var liveCost: Int { ledgers.reduce(0) { $0 + $1.primary.state.liveCost } }
 
     /// Returns this node's copy of a ledger for which it is the primary.
-    public func copy(of ledger: LedgerID) -> LedgerCopy? { index(of: ledger).map { ledgers[$0].primary.copy } }
+    public func ledgerCopy(of ledger: LedgerID) -> LedgerCopy? {
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.copy }
+    }
 
     /// Returns the state of a ledger for which this node is the primary, for use by invariant checkers.
     public func servedLedger(_ ledger: LedgerID) -> ServedLedger? {
-        index(of: ledger).map { index in
+        ledgerIndex(of: ledger).map { index in
             let primary = ledgers[index].primary
             var served = ServedLedger(copy: primary.copy, term: primary.term, committed: primary.committed)
             served.evictableCount = ledgers[index].retention.evictableCount
@@ -62,13 +64,13 @@ extension TaskOwner {
     public var unwrittenCount: Int { ledgers.reduce(0) { $0 + $1.retention.unwrittenCount } }
 
     /// Returns a ledger's backup replicas, or an empty array if this node is not its primary.
-    public func backups(of ledger: LedgerID) -> [StoreHolder] {
-        index(of: ledger).map { ledgers[$0].primary.backups } ?? []
+    public func backupReplicas(of ledger: LedgerID) -> [StoreHolder] {
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.backups } ?? []
     }
 
     /// Returns any step of a workflow, or nil if none remains.
     public func anyStep(of workflow: TaskID) -> TaskRecord? {
-        guard let index = index(of: workflow),
+        guard let index = ledgerIndex(of: workflow),
             let member = ledgers[index].workflows[workflow]?.members.first(where: { $0 != workflow })
                 ?? ledgers[index].workflows[workflow]?.groups.first?.members.first
         else { return nil }

@@ -49,7 +49,7 @@ extension TaskOwner {
         let hasFenceEnded = leases.revoked[record.id].map { $0 <= now } ?? false
         let isExpired = record.expires.map { $0 <= now } ?? false
         if isExpired, record.status == .pending || record.status == .scheduled || record.status == .blocked {
-            terminate(record, as: .expired, in: index, timestamp)
+            cancelOrExpire(record, as: .expired, in: index, timestamp)
         }
         // Clear the fence only after the expiry: a fenced task was never counted as ready, so its expiry must not
         // decrement the count.

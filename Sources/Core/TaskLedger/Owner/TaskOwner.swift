@@ -63,7 +63,7 @@ public struct TaskOwner: ~Copyable, Sendable {
             self.slots = slots
             self.maxQueued = maxQueued
             self.maxQueuedBytes = maxQueuedBytes
-            maxKeyBytes = Limits.boundKeyBytes(besideQueued: maxQueuedBytes)
+            maxKeyBytes = Limits.maxIdempotencyKeyBytes(forQueuedBytes: maxQueuedBytes)
             self.hasRegistry = hasRegistry
         }
     }
@@ -141,13 +141,13 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// Returns a number from the seeded generator, so that simulations are reproducible.
     public mutating func nextRandomNumber() -> UInt64 { generator.next() }
 
-    func index(of ledger: LedgerID) -> Int? { ledgers.firstIndex { $0.primary.id == ledger } }
+    func ledgerIndex(of ledger: LedgerID) -> Int? { ledgers.firstIndex { $0.primary.id == ledger } }
 
     /// Returns the index of the ledger that contains the task.
-    func index(of id: TaskID) -> Int? { ledgers.find(id) { _ in () }?.index }
+    func ledgerIndex(of id: TaskID) -> Int? { ledgers.findTask(id) { _ in () }?.index }
 
     /// Appends an event to a ledger, and updates the derived state: the ready queue, timers and counters.
-    mutating func record(_ event: LedgerEvent, in index: Int, then action: CommitAction? = nil) {
+    mutating func appendEvent(_ event: LedgerEvent, in index: Int, then action: CommitAction? = nil) {
         guard let id = event.task else { return ledgers[index].primary.append(event, then: action) }
         ensureRecovered(id, in: index)
         let before = ledgers[index].primary.state.tasks.withRecord(id) {
@@ -174,7 +174,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         }
         if let action { ledgers[index].deferUntilVisible(action) }
         let isDetached = ledgers[index].primary.state.detached.contains(id)
-        if wasDetached || isDetached { resultFiles.recordChange() }
+        if wasDetached || isDetached { resultFiles.incrementChangeCount() }
         if wasDetached, !isDetached { ledgers[index].retention.removeFile(id) }
         if event.releasesResultHolders(wasDetached: wasDetached) {
             resultFiles.markUnsettled(id)
@@ -194,9 +194,9 @@ public struct TaskOwner: ~Copyable, Sendable {
     }
 
     /// Records an amendment, and updates the task's timers.
-    mutating func amend(_ id: TaskID, _ change: Amendment, in index: Int) {
+    mutating func amendTask(_ id: TaskID, _ change: Amendment, in index: Int) {
         let before = ledgers[index].primary.state[id]?.expires
-        record(.amended(id, change), in: index)
+        appendEvent(.amended(id, change), in: index)
         guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
         if let before, before != record.expires { removeTimer(at: before, for: id, in: index) }
         if let expires = record.expires { ledgers[index].setTimer(at: expires, for: id) }
@@ -216,7 +216,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         let after = record.status
         guard before != after else { return }
         if !scheduler.gates.isEmpty, before == .processing || after == .processing {
-            scheduler.updateRunning(record, in: ledgers[index].primary.id)
+            scheduler.updateRunningTasksOfType(for: record, in: ledgers[index].primary.id)
         }
         if record.spec.workflow != nil, after != .processing || record.spec.group != nil {
             indexWorkflowTask(record, in: index)
@@ -250,19 +250,19 @@ public struct TaskOwner: ~Copyable, Sendable {
     func readyItem(for record: TaskRecord, in ledger: LedgerID) -> ReadyQueue.Item {
         ReadyQueue.Item(
             id: record.id, ledger: ledger, priority: record.spec.priority, enqueuedAt: record.enqueuedAt,
-            ticket: ticket(of: record), queue: record.spec.queue, fairnessKey: record.spec.fairnessKey ?? "",
+            ticket: readyQueueTicket(of: record), queue: record.spec.queue, fairnessKey: record.spec.fairnessKey ?? "",
             type: record.spec.type)
     }
 
     /// Returns a value that differs each time the task is enqueued.
-    private func ticket(of record: TaskRecord) -> ReadyQueue.Ticket {
+    private func readyQueueTicket(of record: TaskRecord) -> ReadyQueue.Ticket {
         ReadyQueue.Ticket(run: record.run, attempts: record.attempts, changes: record.changes)
     }
 
     /// Returns the task of a ready queue item, or nil if the task is no longer ready or was enqueued again since.
     func readyTask(for item: ReadyQueue.Item) -> (index: Int, record: TaskRecord)? {
-        guard let index = index(of: item.ledger), let record = ledgers[index].primary.state[item.id],
-            record.status == .pending, ticket(of: record) == item.ticket, !isFenced(item.id, in: index)
+        guard let index = ledgerIndex(of: item.ledger), let record = ledgers[index].primary.state[item.id],
+            record.status == .pending, readyQueueTicket(of: record) == item.ticket, !isFenced(item.id, in: index)
         else { return nil }
         return (index, record)
     }

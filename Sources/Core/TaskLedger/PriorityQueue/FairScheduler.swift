@@ -76,7 +76,7 @@ struct FairScheduler: Sendable {
     /// The types of which any participant has a task.
     var kinds: [ReadyQueue.Kind] { Array(schedules.keys) }
 
-    func nextCell(of kinds: [ReadyQueue.Kind]) -> Int? {
+    func nextCellToServe(forKinds kinds: [ReadyQueue.Kind]) -> Int? {
         var best: (turn: Turn, cell: Int)?
         for kind in kinds {
             guard let schedule = schedules[kind], let least = schedule.turns.minimumKey, let cell = schedule.turns.first
@@ -90,7 +90,7 @@ struct FairScheduler: Sendable {
     }
 
     /// Returns the participant's earliest relative turn among these types, or nil if it has no task of them.
-    func turn(of cell: Int, among kinds: [ReadyQueue.Kind]) -> Turn? {
+    func earliestTurn(ofCell cell: Int, among kinds: [ReadyQueue.Kind]) -> Turn? {
         var best: Turn?
         for kind in kinds {
             guard let schedule = schedules[kind], let turn = schedule.turns.key(of: cell).map(schedule.relativeTurn)
@@ -100,7 +100,7 @@ struct FairScheduler: Sendable {
         return best
     }
 
-    func oldest(of kinds: [ReadyQueue.Kind]) -> Age? {
+    func oldestTaskAge(forKinds kinds: [ReadyQueue.Kind]) -> Age? {
         var oldest: Age?
         for kind in kinds {
             if let age = schedules[kind]?.ages.minimumKey { oldest = min(oldest ?? age, age) }
@@ -108,7 +108,7 @@ struct FairScheduler: Sendable {
         return oldest
     }
 
-    func oldest(of kinds: [ReadyQueue.Kind], at cell: Int) -> Age? {
+    func oldestTaskAge(forKinds kinds: [ReadyQueue.Kind], inCell cell: Int) -> Age? {
         kinds.compactMap { schedules[$0]?.ages.key(of: cell) }.min()
     }
 

@@ -51,9 +51,11 @@ struct FilteredReadyQueue: Sendable {
     }
 
     /// Returns the queues in which tasks of a type wait, sorted by name.
-    func queues(of type: String) -> [String] { all.queues(of: type).sorted() }
+    func queues(containingType type: String) -> [String] { all.queues(containingType: type).sorted() }
 
-    func counts(in queue: String) -> [(type: String, count: Int)] { all.counts(in: queue) }
+    func taskCountsByType(inQueue queue: String) -> [(type: String, count: Int)] {
+        all.taskCountsByType(inQueue: queue)
+    }
 
     var count: Int { all.count }
     /// The number of tasks whose type cannot start on this node.
@@ -85,7 +87,7 @@ struct FilteredReadyQueue: Sendable {
             ?? all.makeFilter(in: queues, where: isStartable)
     }
 
-    var head: Item? { all.head(localFilter) }
+    var head: Item? { all.nextItem(matching: localFilter) }
 
     mutating func popHead() -> Item? {
         let filter = localFilter
@@ -97,13 +99,13 @@ struct FilteredReadyQueue: Sendable {
     /// Removes and returns the best task of a type that this node runs, even from a queue that it does not serve.
     ///
     /// - Parameter queues: The queues to consider. Empty means all.
-    mutating func popLocalType(in queues: [String]) -> Item? {
+    mutating func popTaskOfLocalType(in queues: [String]) -> Item? {
         let filter = localTypesFilter(in: queues.isEmpty ? nil : queues)
         return mutateQueue { $0.popHead(filter) }
     }
 
     /// Removes and returns the best task of a type that this node does not run and that `serves` accepts.
-    mutating func popNonLocalType(in queues: [String], where serves: (String) -> Bool) -> Item? {
+    mutating func popTaskOfNonLocalType(in queues: [String], where serves: (String) -> Bool) -> Item? {
         let filter = all.makeFilter(in: queues.isEmpty ? nil : queues) {
             !servesTypeLocally($0) && !blockedTypes.contains($0) && serves($0)
         }
@@ -127,32 +129,36 @@ struct FilteredReadyQueue: Sendable {
     /// Removes a specific item for a worker, out of order.
     ///
     /// - Returns: False if the task may not start, or if the worker does not accept it.
-    mutating func take(_ item: Item, _ wanted: inout WorkerFilter) -> Bool {
+    mutating func takeOutOfOrder(_ item: Item, for wanted: inout WorkerFilter) -> Bool {
         guard wanted.types.contains(item.type), wanted.queues.isEmpty || wanted.queues.contains(item.queue),
             !blockedTypes.contains(item.type)
         else { return false }
         let filter = resolvedFilter(wanted)
         wanted.cachedFilter = (filter, typesVersion)
-        return mutateQueue { $0.take(item, filter) }
+        return mutateQueue { $0.takeOutOfOrder(item, for: filter) }
     }
 
-    func head(like item: Item) -> Item? { all.head(like: item) }
+    func firstItem(inSameFlowAs item: Item) -> Item? { all.firstItem(inSameFlowAs: item) }
     func sortKey(of item: Item) -> Instant { all.sortKey(of: item) }
 
-    func head(_ wanted: WorkerFilter) -> Item? { all.head(resolvedFilter(wanted)) }
+    func nextItem(matching wanted: WorkerFilter) -> Item? { all.nextItem(matching: resolvedFilter(wanted)) }
 
     /// Returns up to `limit` items that a worker would get next, without removing them.
-    func peek(_ limit: Int, _ wanted: WorkerFilter) -> [Item] { all.peek(limit, resolvedFilter(wanted)) }
+    func peekItems(limit: Int, matching wanted: WorkerFilter) -> [Item] {
+        all.peekItems(limit: limit, matching: resolvedFilter(wanted))
+    }
 
     /// Returns whether a task of one of these types could start.
-    func hasStartableTask(_ types: Set<String>) -> Bool { all.head(resolvedFilter(WorkerFilter(types: types))) != nil }
+    func hasStartableTask(_ types: Set<String>) -> Bool {
+        all.nextItem(matching: resolvedFilter(WorkerFilter(types: types))) != nil
+    }
 
     // MARK: All tasks
 
     /// The highest priority among the next startable tasks of all types, including types that only other nodes can run.
     var bestPriority: Priority? {
         all.types.keys.compactMap { type in
-            blockedTypes.contains(type) ? nil : all.head(all.makeFilter(of: [type]))?.priority
+            blockedTypes.contains(type) ? nil : all.nextItem(matching: all.makeFilter(of: [type]))?.priority
         }.max()
     }
 
@@ -163,5 +169,5 @@ struct FilteredReadyQueue: Sendable {
         return all.itemsAhead(of: item, limit: limit, isStartable(item.type) ? alike : all.makeFilter(of: [item.type]))
     }
 
-    func oldest(of queue: String) -> Instant? { all.oldest(of: queue) }
+    func oldestEnqueueTime(inQueue queue: String) -> Instant? { all.oldestEnqueueTime(inQueue: queue) }
 }

@@ -38,7 +38,7 @@ extension ReadyQueue {
         var isEmpty: Bool { parts.isEmpty }
         var kinds: [Kind] { parts.map(\.kind) }
 
-        private func first(of kinds: [Kind]) -> Int? {
+        private func indexOfOldestPart(forKinds kinds: [Kind]) -> Int? {
             var best: (index: Int, key: FairScheduler.Age)?
             for index in parts.indices where !parts[index].isFenced && kinds.sortedContains(parts[index].kind) {
                 guard let key = parts[index].entries.first?.key else { continue }
@@ -47,20 +47,24 @@ extension ReadyQueue {
             return best?.index
         }
 
-        func oldest(of kind: Kind) -> FairScheduler.Age? { first(of: [kind]).flatMap { parts[$0].entries.first?.key } }
+        func oldestTaskAge(forKind kind: Kind) -> FairScheduler.Age? {
+            indexOfOldestPart(forKinds: [kind]).flatMap { parts[$0].entries.first?.key }
+        }
 
-        func head(of kinds: [Kind]) -> (kind: Kind, ledger: LedgerID, entry: Entry)? {
-            guard let first = first(of: kinds), let entry = parts[first].entries.first else { return nil }
+        func oldestEntry(forKinds kinds: [Kind]) -> (kind: Kind, ledger: LedgerID, entry: Entry)? {
+            guard let first = indexOfOldestPart(forKinds: kinds), let entry = parts[first].entries.first else {
+                return nil
+            }
             return (parts[first].kind, parts[first].ledger, entry)
         }
 
-        private func index(_ kind: Kind, _ ledger: LedgerID) -> Int? {
+        private func partIndex(kind: Kind, ledger: LedgerID) -> Int? {
             parts.firstIndex { $0.kind == kind && $0.ledger == ledger }
         }
 
         mutating func insert(_ item: Item, _ kind: Kind, isFenced: Bool) {
             let entry = Entry(key: FairScheduler.Age(item), ticket: item.ticket)
-            if let index = index(kind, item.ledger) {
+            if let index = partIndex(kind: kind, ledger: item.ledger) {
                 parts[index].entries.insert(entry)
             } else {
                 var part = Part(kind: kind, ledger: item.ledger, isFenced: isFenced)
@@ -69,8 +73,10 @@ extension ReadyQueue {
             }
         }
 
-        mutating func removeHead(of kinds: [Kind]) -> (kind: Kind, ledger: LedgerID, entry: Entry)? {
-            guard let first = first(of: kinds), let entry = parts[first].entries.popFirst() else { return nil }
+        mutating func popOldestEntry(forKinds kinds: [Kind]) -> (kind: Kind, ledger: LedgerID, entry: Entry)? {
+            guard let first = indexOfOldestPart(forKinds: kinds), let entry = parts[first].entries.popFirst() else {
+                return nil
+            }
             let (kind, ledger) = (parts[first].kind, parts[first].ledger)
             if parts[first].entries.isEmpty { parts.remove(at: first) }
             return (kind, ledger, entry)
@@ -78,7 +84,7 @@ extension ReadyQueue {
 
         /// Removes an item, and returns whether it was present.
         mutating func remove(_ item: Item, _ kind: Kind) -> Bool {
-            guard let index = index(kind, item.ledger),
+            guard let index = partIndex(kind: kind, ledger: item.ledger),
                 let position = parts[index].entries.position(of: FairScheduler.Age(item)),
                 parts[index].entries[position].ticket == item.ticket
             else { return false }
@@ -118,19 +124,22 @@ extension ReadyQueue {
 
         var isEmpty: Bool { cells.isEmpty }
 
-        func head(of kinds: [Kind]) -> (item: Item, kind: Kind)? {
-            guard let flow = scheduler.nextCell(of: kinds).flatMap({ flows[$0] }), let head = flow.head(of: kinds)
+        func nextItem(forKinds kinds: [Kind]) -> (item: Item, kind: Kind)? {
+            guard let flow = scheduler.nextCellToServe(forKinds: kinds).flatMap({ flows[$0] }),
+                let head = flow.oldestEntry(forKinds: kinds)
             else {
                 return nil
             }
-            return (item(head.ledger, head.entry, flow.key), head.kind)
+            return (makeItem(ledger: head.ledger, entry: head.entry, fairnessKey: flow.key), head.kind)
         }
 
-        func head(of key: String, _ kind: Kind) -> (item: Item, kind: Kind)? {
-            cells[key].flatMap { flows[$0]?.head(of: [kind]) }.map { (item($0.ledger, $0.entry, key), kind) }
+        func firstItem(withFairnessKey key: String, kind: Kind) -> (item: Item, kind: Kind)? {
+            cells[key].flatMap { flows[$0]?.oldestEntry(forKinds: [kind]) }.map {
+                (makeItem(ledger: $0.ledger, entry: $0.entry, fairnessKey: key), kind)
+            }
         }
 
-        private func item(_ ledger: LedgerID, _ entry: Entry, _ key: String) -> Item {
+        private func makeItem(ledger: LedgerID, entry: Entry, fairnessKey key: String) -> Item {
             Item(
                 id: entry.key.id, ledger: ledger, priority: priority, enqueuedAt: entry.key.enqueuedAt,
                 ticket: entry.ticket, queue: queue, fairnessKey: key)
@@ -151,13 +160,13 @@ extension ReadyQueue {
         }
 
         mutating func popHead(of kinds: [Kind]) -> (item: Item, kind: Kind)? {
-            guard let cell = scheduler.nextCell(of: kinds) else { return nil }
-            let head = flows.update(cell) { flow in flow.removeHead(of: kinds).map { ($0, flow.key) } } ?? nil
+            guard let cell = scheduler.nextCellToServe(forKinds: kinds) else { return nil }
+            let head = flows.update(cell) { flow in flow.popOldestEntry(forKinds: kinds).map { ($0, flow.key) } } ?? nil
             guard let (head, key) = head else { return nil }
             scheduler.chargeTurn(cell, cost: FairScheduler.unitCost, among: kinds)
             adjustCount(-1, of: head.kind)
             updateScheduler(cell, [head.kind])
-            return (item(head.ledger, head.entry, key), head.kind)
+            return (makeItem(ledger: head.ledger, entry: head.entry, fairnessKey: key), head.kind)
         }
 
         /// Removes an item, and returns whether it was present.
@@ -183,7 +192,7 @@ extension ReadyQueue {
         private mutating func updateScheduler(_ cell: Int, _ kinds: [Kind]) {
             for kind in kinds {
                 scheduler.updateCell(
-                    cell, oldest: flows[cell]?.oldest(of: kind), of: kind, cost: FairScheduler.unitCost)
+                    cell, oldest: flows[cell]?.oldestTaskAge(forKind: kind), of: kind, cost: FairScheduler.unitCost)
             }
             guard let (key, isEmpty) = flows[cell].map({ ($0.key, $0.isEmpty) }), isEmpty else { return }
             cells[key] = nil
@@ -225,16 +234,19 @@ extension ReadyQueue {
         var isEmpty: Bool { cells.isEmpty }
 
         /// Returns the age of the oldest task that matches the filter and may start.
-        func oldest(_ filter: Filter) -> FairScheduler.Age? {
-            guard let queues = filter.queues else { return scheduler.oldest(of: filter.kinds) }
-            return queues.compactMap { cells[$0].flatMap { scheduler.oldest(of: filter.kinds, at: $0) } }.min()
+        func oldestTaskAge(matching filter: Filter) -> FairScheduler.Age? {
+            guard let queues = filter.queues else { return scheduler.oldestTaskAge(forKinds: filter.kinds) }
+            return queues.compactMap {
+                cells[$0].flatMap { scheduler.oldestTaskAge(forKinds: filter.kinds, inCell: $0) }
+            }.min()
         }
 
-        private func nextLane(_ filter: Filter) -> Int? {
-            guard let queues = filter.queues else { return scheduler.nextCell(of: filter.kinds) }
+        private func nextLaneIndex(matching filter: Filter) -> Int? {
+            guard let queues = filter.queues else { return scheduler.nextCellToServe(forKinds: filter.kinds) }
             var best: (turn: FairScheduler.Turn, cell: Int)?
             for queue in queues {
-                guard let cell = cells[queue], let turn = scheduler.turn(of: cell, among: filter.kinds) else {
+                guard let cell = cells[queue], let turn = scheduler.earliestTurn(ofCell: cell, among: filter.kinds)
+                else {
                     continue
                 }
                 if best.map({ turn < $0.turn }) ?? true { best = (turn, cell) }
@@ -242,38 +254,42 @@ extension ReadyQueue {
             return best?.cell
         }
 
-        func head(_ filter: Filter) -> (item: Item, kind: Kind)? {
-            nextLane(filter).flatMap { lanes[$0]?.head(of: filter.kinds) }
+        func nextItem(matching filter: Filter) -> (item: Item, kind: Kind)? {
+            nextLaneIndex(matching: filter).flatMap { lanes[$0]?.nextItem(forKinds: filter.kinds) }
         }
 
-        func head(like item: Item, _ kind: Kind) -> (item: Item, kind: Kind)? {
-            cells[item.queue].flatMap { lanes[$0]?.head(of: item.fairnessKey, kind) }
+        func firstItem(inSameFlowAs item: Item, kind: Kind) -> (item: Item, kind: Kind)? {
+            cells[item.queue].flatMap { lanes[$0]?.firstItem(withFairnessKey: item.fairnessKey, kind: kind) }
         }
 
-        func queues(of kind: Kind) -> [String] {
-            cells.filter { lanes[$0.value]?.scheduler.oldest(of: [kind]) != nil }.map(\.key)
+        func queues(containingKind kind: Kind) -> [String] {
+            cells.filter { lanes[$0.value]?.scheduler.oldestTaskAge(forKinds: [kind]) != nil }.map(\.key)
         }
 
-        func counts(in queue: String) -> [Kind: Int] { cells[queue].flatMap { lanes[$0]?.counts } ?? [:] }
+        func taskCountsByKind(inQueue queue: String) -> [Kind: Int] {
+            cells[queue].flatMap { lanes[$0]?.counts } ?? [:]
+        }
 
-        func oldest(of queue: String) -> Instant? {
-            cells[queue].flatMap { lanes[$0] }.flatMap { $0.scheduler.oldest(of: $0.scheduler.kinds)?.enqueuedAt }
+        func oldestEnqueueTime(inQueue queue: String) -> Instant? {
+            cells[queue].flatMap { lanes[$0] }.flatMap {
+                $0.scheduler.oldestTaskAge(forKinds: $0.scheduler.kinds)?.enqueuedAt
+            }
         }
 
         mutating func insert(_ item: Item, _ kind: Kind, _ state: QueueState) {
-            let cell = cell(of: item.queue, state)
+            let cell = findOrCreateLane(forQueue: item.queue, state: state)
             lanes.update(cell) { _ = $0.insert(item, kind, isFenced: state.isFenced) }
             updateScheduler(cell, [kind], state.isBlocked)
         }
 
         mutating func putBack(_ item: Item, _ kind: Kind, _ state: QueueState) {
-            let cell = cell(of: item.queue, state)
+            let cell = findOrCreateLane(forQueue: item.queue, state: state)
             lanes.update(cell) { $0.putBack(item, kind) }
             updateScheduler(cell, [kind], state.isBlocked)
             scheduler.refundTurn(cell, cost: state.cost, of: kind)
         }
 
-        private mutating func cell(of queue: String, _ state: QueueState) -> Int {
+        private mutating func findOrCreateLane(forQueue queue: String, state: QueueState) -> Int {
             if let cell = cells[queue] { return cell }
             let cell = lanes.insert(Lane(queue: queue, priority: priority, cost: state.cost))
             cells[queue] = cell
@@ -281,7 +297,7 @@ extension ReadyQueue {
         }
 
         mutating func popHead(_ filter: Filter) -> (item: Item, kind: Kind)? {
-            guard let cell = nextLane(filter), let cost = lanes[cell]?.cost,
+            guard let cell = nextLaneIndex(matching: filter), let cost = lanes[cell]?.cost,
                 let taken = lanes.update(cell, { $0.popHead(of: filter.kinds) }) ?? nil
             else { return nil }
             scheduler.chargeTurn(cell, cost: cost, among: filter.kinds)
@@ -310,7 +326,7 @@ extension ReadyQueue {
             guard let (queue, cost, isEmpty) = lanes[cell].map({ ($0.queue, $0.cost, $0.isEmpty) }) else { return }
             let kinds = changed ?? Set((lanes[cell]?.scheduler.kinds ?? []) + scheduler.kinds).sorted()
             for kind in kinds {
-                let oldest = isBlocked ? nil : lanes[cell]?.scheduler.oldest(of: [kind])
+                let oldest = isBlocked ? nil : lanes[cell]?.scheduler.oldestTaskAge(forKinds: [kind])
                 scheduler.updateCell(cell, oldest: oldest, of: kind, cost: cost)
             }
             guard isEmpty else { return }

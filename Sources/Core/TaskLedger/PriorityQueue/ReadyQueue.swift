@@ -139,7 +139,7 @@ struct ReadyQueue: Sendable {
     /// Removes an item out of order, and charges a turn to its key and queue.
     ///
     /// - Returns: False if the item is not present or its queue is blocked.
-    mutating func take(_ item: Item, _ filter: Filter) -> Bool {
+    mutating func takeOutOfOrder(_ item: Item, for filter: Filter) -> Bool {
         !blocked.contains(item.queue) && remove(item, for: filter.kinds)
     }
 
@@ -168,23 +168,27 @@ struct ReadyQueue: Sendable {
     private func queueState(of queue: String, in ledger: LedgerID? = nil) -> QueueState {
         QueueState(
             isBlocked: blocked.contains(queue), isFenced: ledger.map(fencedLedgers.contains) ?? false,
-            cost: cost(of: queue))
+            cost: schedulingCost(ofQueue: queue))
     }
 
-    private func cost(of queue: String) -> Int64 { FairScheduler.unitCost / Int64(max(1, shares[queue] ?? 1)) }
+    private func schedulingCost(ofQueue queue: String) -> Int64 {
+        FairScheduler.unitCost / Int64(max(1, shares[queue] ?? 1))
+    }
 
     // MARK: Queues
 
     /// Returns the number of a queue's tasks by type, sorted by type.
-    func counts(in queue: String) -> [(type: String, count: Int)] {
-        let counts = levels.reduce(into: [Kind: Int]()) { $0.merge($1.counts(in: queue), uniquingKeysWith: +) }
+    func taskCountsByType(inQueue queue: String) -> [(type: String, count: Int)] {
+        let counts = levels.reduce(into: [Kind: Int]()) {
+            $0.merge($1.taskCountsByKind(inQueue: queue), uniquingKeysWith: +)
+        }
         return counts.compactMap { kind, count in names[kind].map { ($0, count) } }.sorted { $0.type < $1.type }
     }
 
     /// Returns the queues that have unfenced tasks of a type, including blocked queues.
-    func queues(of type: String) -> Set<String> {
+    func queues(containingType type: String) -> Set<String> {
         guard let kind = types[type]?.kind else { return [] }
-        return levels.reduce(into: []) { $0.formUnion($1.queues(of: kind)) }
+        return levels.reduce(into: []) { $0.formUnion($1.queues(containingKind: kind)) }
     }
 
     func isBlocked(_ queue: String) -> Bool { blocked.contains(queue) }
@@ -206,10 +210,10 @@ struct ReadyQueue: Sendable {
 
     private func sortKey(_ age: FairScheduler.Age, _ level: Int) -> Instant { age.enqueuedAt - weight * level }
 
-    private func bestLevel(_ filter: Filter) -> Int? {
+    private func nextPriorityLevel(matching filter: Filter) -> Int? {
         var best: (level: Int, key: Instant)?
         for level in levels.indices.reversed() where !levels[level].isEmpty {
-            guard let oldest = levels[level].oldest(filter) else { continue }
+            guard let oldest = levels[level].oldestTaskAge(matching: filter) else { continue }
             let key = sortKey(oldest, level)
             if let current = best, current.key <= key { continue }
             best = (level, key)
@@ -223,22 +227,29 @@ struct ReadyQueue: Sendable {
     /// The smallest sort key of any task. Fair scheduling may still start another task of the same priority first.
     var headSortKey: Instant? {
         let filter = allTypesFilter
-        return bestLevel(filter).flatMap { level in levels[level].oldest(filter).map { sortKey($0, level) } }
+        return nextPriorityLevel(matching: filter).flatMap { level in
+            levels[level].oldestTaskAge(matching: filter).map { sortKey($0, level) }
+        }
     }
 
-    var head: Item? { head(allTypesFilter) }
+    var head: Item? { nextItem(matching: allTypesFilter) }
 
-    func head(_ filter: Filter) -> Item? { itemWithType(bestLevel(filter).flatMap { levels[$0].head(filter) }) }
+    func nextItem(matching filter: Filter) -> Item? {
+        itemWithType(nextPriorityLevel(matching: filter).flatMap { levels[$0].nextItem(matching: filter) })
+    }
 
     /// Returns the first item with the same type, priority, queue and fairness key, regardless of turns.
-    func head(like other: Item) -> Item? {
-        itemWithType(types[other.type].flatMap { levels[Int(other.priority.rawValue) - 1].head(like: other, $0.kind) })
+    func firstItem(inSameFlowAs other: Item) -> Item? {
+        itemWithType(
+            types[other.type].flatMap {
+                levels[Int(other.priority.rawValue) - 1].firstItem(inSameFlowAs: other, kind: $0.kind)
+            })
     }
 
     /// Removes and returns the next item that matches `filter`. A nil filter matches all items.
     mutating func popHead(_ filter: Filter? = nil) -> Item? {
         let filter = filter ?? allTypesFilter
-        guard let level = bestLevel(filter) else { return nil }
+        guard let level = nextPriorityLevel(matching: filter) else { return nil }
         // Keep these as two statements, because a single expression would copy the whole queue.
         let found = levels[level].popHead(filter)
         guard let item = itemWithType(found) else { return nil }
@@ -248,7 +259,8 @@ struct ReadyQueue: Sendable {
 
     /// Returns up to `limit` items in the order in which they would be popped if no more were added. Works on a copy of
     /// the queue.
-    func peek(_ limit: Int, _ filter: Filter? = nil, until isLast: (Item) -> Bool = { _ in false }) -> [Item] {
+    func peekItems(limit: Int, matching filter: Filter? = nil, until isLast: (Item) -> Bool = { _ in false }) -> [Item]
+    {
         var remaining = self
         var items: [Item] = []
         while items.count < limit, let item = remaining.popHead(filter), !isLast(item) { items.append(item) }
@@ -257,11 +269,13 @@ struct ReadyQueue: Sendable {
 
     /// Returns up to `limit` items that would start before `item` if no more were added.
     func itemsAhead(of item: Item, limit: Int, _ filter: Filter? = nil) -> [Item] {
-        peek(limit, filter) { $0.id == item.id && $0.ticket == item.ticket }
+        peekItems(limit: limit, matching: filter) { $0.id == item.id && $0.ticket == item.ticket }
     }
 
     /// Returns when the queue's oldest item was enqueued.
-    func oldest(of queue: String) -> Instant? { levels.lazy.compactMap { $0.oldest(of: queue) }.min() }
+    func oldestEnqueueTime(inQueue queue: String) -> Instant? {
+        levels.lazy.compactMap { $0.oldestEnqueueTime(inQueue: queue) }.min()
+    }
 }
 
 extension FairScheduler {

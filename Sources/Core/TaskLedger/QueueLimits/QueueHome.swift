@@ -5,7 +5,7 @@ public import ApusPrimitives
 /// A queue's home is the primary of the ledger that holds the queue's key shard. The home stores nothing on disk. It
 /// learns its state from the owners' requests, and counts only requests from the current view.
 ///
-/// - **Rate.** A token bucket with a depth of `Limits.burst`, stored as a time instead of a level (the generic cell
+/// - **Rate.** A token bucket with a depth of `Limits.burstSize`, stored as a time instead of a level (the generic cell
 ///   rate algorithm of ITU-T I.371). Granting a credit takes a token, and unused credits are put back. A new home
 ///   starts with an empty bucket, so at most rate x T + burst credits are granted in any period T. A credit is valid
 ///   for `Limits.creditLifetime`, so the starts in a period can also include credits that were granted that long before
@@ -73,7 +73,7 @@ public struct QueueHome: Sendable {
         self.ledgers = ledgers
         for name in queues.keys.sorted() where rules[name] == nil {
             for waiter in queues.removeValue(forKey: name)?.waiting ?? [] {
-                responses.append(Self.rejection(waiter, name, .noHome))
+                responses.append(Self.makeRejection(for: waiter, queue: name, shortage: .noHome))
             }
             queuesWithWaiters.remove(name)
         }
@@ -101,7 +101,7 @@ public struct QueueHome: Sendable {
     ) {
         guard var queue = queues[request.queue] else {
             let waiter = Waiter(owner: owner, number: request.number, wanted: 0, until: now)
-            return responses.append(Self.rejection(waiter, request.queue, .noHome))
+            return responses.append(Self.makeRejection(for: waiter, queue: request.queue, shortage: .noHome))
         }
         guard request.number > queue.lastRequestNumbers[owner] ?? 0 else { return }
         queue.lastRequestNumbers[owner] = request.number
@@ -143,7 +143,7 @@ public struct QueueHome: Sendable {
     private mutating func serveWaiters(_ name: String, at now: Instant, into responses: inout [Response]) {
         guard var queue = queues[name] else { return }
         while let first = queue.waiting.first {
-            let tokens = queue.bucket?.available(at: now) ?? .max
+            let tokens = queue.bucket?.availableTokens(at: now) ?? .max
             let available = min(tokens, spareConcurrency(queue))
             guard available > 0 else { break }
             let waiting = UInt64(queue.waiting.count)
@@ -157,14 +157,14 @@ public struct QueueHome: Sendable {
         let shortage: CreditShortage =
             spareConcurrency(queue) > 0 ? .rate : hasAllLeaseReports(queue) ? .concurrency : .learning
         for waiter in queue.waiting where waiter.until <= now {
-            responses.append(Self.rejection(waiter, name, shortage))
+            responses.append(Self.makeRejection(for: waiter, queue: name, shortage: shortage))
         }
         queue.waiting.removeAll { $0.until <= now }
         if queue.waiting.isEmpty { queuesWithWaiters.remove(name) }
         queues[name] = queue
     }
 
-    private static func rejection(_ waiter: Waiter, _ queue: String, _ shortage: CreditShortage) -> Response {
+    private static func makeRejection(for waiter: Waiter, queue: String, shortage: CreditShortage) -> Response {
         Response(
             queue: queue, owner: waiter.owner,
             grant: CreditGrant(number: waiter.number, credits: 0, shortage: shortage))
@@ -197,14 +197,14 @@ struct TokenBucket: Sendable {
     /// - Parameter rate: Thousandths of a token per second.
     init(rate: UInt32, at now: Instant) {
         interval = 1_000_000_000_000 / Int64(max(1, rate))
-        burst = Int64(Limits.burst(of: rate))
+        burst = Int64(Limits.burstSize(forRate: rate))
         lastTakenAt = now
     }
 
     /// When the next token arrives, as of the last call to `available(at:)`.
     private(set) var nextTokenAt = Instant.zero
 
-    mutating func available(at now: Instant) -> UInt64 {
+    mutating func availableTokens(at now: Instant) -> UInt64 {
         lastTakenAt = max(lastTakenAt, now - .nanoseconds(interval * burst))
         let count = max(0, (now - lastTakenAt).nanoseconds / interval)
         nextTokenAt = lastTakenAt + .nanoseconds(interval * (count + 1))
@@ -222,5 +222,5 @@ struct TokenBucket: Sendable {
 extension Limits {
     /// Returns how many tasks an idle queue may start at once: a tenth of a second's worth, and at least one. `rate` is
     /// in thousandths of a start per second.
-    public static func burst(of rate: UInt32) -> UInt32 { max(1, (rate + 9999) / 10_000) }
+    public static func burstSize(forRate rate: UInt32) -> UInt32 { max(1, (rate + 9999) / 10_000) }
 }

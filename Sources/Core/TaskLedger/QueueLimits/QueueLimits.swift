@@ -55,7 +55,7 @@ struct QueueLimits: Sendable {
     }
 
     /// Returns why the queue's ready tasks wait for credits, or nil if they do not.
-    func shortage(of queue: String) -> CreditShortage? {
+    func creditShortage(ofQueue queue: String) -> CreditShortage? {
         starved.contains(queue) ? credits[queue]?.shortage ?? .learning : nil
     }
 
@@ -100,7 +100,7 @@ struct QueueLimits: Sendable {
     }
 
     /// Returns the queue's next request without lease counts, or nil if no request is needed now.
-    mutating func makeRequest(_ wanted: Int, of queue: String, at now: Instant) -> CreditRequest? {
+    mutating func makeCreditRequest(count wanted: Int, forQueue queue: String, at now: Instant) -> CreditRequest? {
         guard var entry = credits[queue], entry.retryAt <= now,
             pendingReports.contains(queue) || wanted > 0 && !entry.isRequestInFlight
         else { return nil }

@@ -82,7 +82,7 @@ struct ReadyScheduler: Sendable {
     }
 
     /// Uses one credit for a leased task, and blocks the queue if that was the last credit.
-    mutating func useCredit(_ queue: String) {
+    mutating func consumeCredit(forQueue queue: String) {
         if limits.useCredit(queue) { updateBlockedState(of: queue) }
     }
 
@@ -98,7 +98,7 @@ struct ReadyScheduler: Sendable {
         var requests: [CreditRequest] = []
         for queue in limits.requestingQueues {
             let wanted = limits.isPaused(queue) ? 0 : min(readyCountByQueue[queue] ?? 0, spare)
-            guard var request = limits.makeRequest(wanted, of: queue, at: now) else { continue }
+            guard var request = limits.makeCreditRequest(count: wanted, forQueue: queue, at: now) else { continue }
             if limits.rules[queue]?.hasConcurrency == true { request.leaseCounts = leaseCounts(of: queue, in: ledgers) }
             requests.append(request)
             updateBlockedState(of: queue)
@@ -141,8 +141,8 @@ struct ReadyScheduler: Sendable {
     }
 
     /// Updates the running tasks of a type after a task was leased or its lease ended.
-    mutating func updateRunning(_ record: TaskRecord, in ledger: LedgerID) {
-        gates.updateRunning(record, in: ledger, ready: &ready)
+    mutating func updateRunningTasksOfType(for record: TaskRecord, in ledger: LedgerID) {
+        gates.updateRunningTasks(record, in: ledger, ready: &ready)
     }
 
     /// Updates the type's circuit breaker after an attempt has ended.
@@ -154,7 +154,7 @@ struct ReadyScheduler: Sendable {
 
     /// Returns the wait reason of ready tasks. A limited queue always counts as being at its limit, because it holds
     /// credits only briefly and the counts would otherwise flicker.
-    func readyWaitReason(queue: String, type: String) -> WaitReason {
+    func waitReasonForReadyTasks(queue: String, type: String) -> WaitReason {
         if let gate = gates.byType[type], gate.isBlocked { return gate.breakerState == nil ? .limit : .breaker }
         return limits.rules[queue]?.isLimited == true ? .limit : .free
     }

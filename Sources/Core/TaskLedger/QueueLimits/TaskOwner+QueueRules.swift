@@ -11,7 +11,7 @@ extension TaskOwner {
     /// The breakers that are open or half-open, sorted by type, with the queues in which tasks wait for them.
     public var openBreakers: [(type: String, state: BreakerState, queues: [String])] {
         scheduler.gates.byType.compactMap { type, gate in
-            gate.breakerState.map { (type, $0, scheduler.ready.queues(of: type)) }
+            gate.breakerState.map { (type, $0, scheduler.ready.queues(containingType: type)) }
         }
         .sorted { $0.type < $1.type }
     }
@@ -35,7 +35,7 @@ extension TaskOwner {
     // MARK: Length limits
 
     /// Returns the number of the queue's unfinished tasks that this node owns.
-    public func length(of queue: String) -> Int {
+    public func unfinishedTaskCount(inQueue queue: String) -> Int {
         ledgers.reduce(0) { total, owned in
             guard let counts = owned.primary.state.queues.statusCounts[queue] else { return total }
             return total + TaskStatus.allCases.reduce(0) { $0 + ($1.isFinal ? 0 : counts[Int($1.rawValue)]) }
@@ -43,7 +43,7 @@ extension TaskOwner {
     }
 
     /// Returns the approximate bytes of the queue's unfinished tasks that this node owns.
-    public func bytes(of queue: String) -> Int {
+    public func unfinishedTaskBytes(inQueue queue: String) -> Int {
         ledgers.reduce(0) { $0 + ($1.primary.state.queues.unfinishedCost[queue] ?? 0) }
     }
 
@@ -54,7 +54,7 @@ extension TaskOwner {
         /// Whether the queue is empty, in which case it accepts one task of any size.
         var isEmpty: Bool
 
-        mutating func reserve(_ cost: Int) -> Bool {
+        mutating func tryReserveTask(bytes cost: Int) -> Bool {
             guard tasks > 0, cost <= bytes || isEmpty else { return false }
             tasks -= 1
             bytes = max(0, bytes - cost)
@@ -64,32 +64,32 @@ extension TaskOwner {
     }
 
     /// Returns the queue's remaining capacity, or nil if the queue has no limit.
-    private func queueCapacity(of queue: String) -> QueueCapacity? {
+    private func remainingQueueCapacity(of queue: String) -> QueueCapacity? {
         guard let rules = scheduler.limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else {
             return nil
         }
-        let length = length(of: queue)
+        let length = unfinishedTaskCount(inQueue: queue)
         return QueueCapacity(
             tasks: rules.maxLength.map { max(0, $0 - length) } ?? .max,
-            bytes: rules.maxBytes.map { max(0, $0 - bytes(of: queue)) } ?? .max,
+            bytes: rules.maxBytes.map { max(0, $0 - unfinishedTaskBytes(inQueue: queue)) } ?? .max,
             isEmpty: length == 0 && rules.maxBytes != 0)
     }
 
     /// Returns the first queue that lacks capacity for its tasks in `specs`, and how many of those tasks fit.
-    func firstFullQueue(_ specs: [TaskSpec]) -> (queue: String, capacity: Int)? {
-        let count = countWithinQueueLimits(specs)
+    func firstQueueWithoutCapacity(for specs: [TaskSpec]) -> (queue: String, capacity: Int)? {
+        let count = prefixLengthWithinQueueLimits(of: specs)
         guard count < specs.count else { return nil }
         let queue = specs[count].queue
         return (queue, specs.prefix(count).count { $0.queue == queue })
     }
 
     /// Returns the length of the longest prefix of `specs` that fits the limits of their queues.
-    public func countWithinQueueLimits(_ specs: [TaskSpec]) -> Int {
+    public func prefixLengthWithinQueueLimits(of specs: [TaskSpec]) -> Int {
         guard !scheduler.limits.rules.isEmpty else { return specs.count }
         var capacities: [String: QueueCapacity?] = [:]
         for (position, spec) in specs.enumerated() {
-            if capacities[spec.queue] == nil { capacities[spec.queue] = .some(queueCapacity(of: spec.queue)) }
-            if capacities[spec.queue]??.reserve(spec.cost) == false { return position }
+            if capacities[spec.queue] == nil { capacities[spec.queue] = .some(remainingQueueCapacity(of: spec.queue)) }
+            if capacities[spec.queue]??.tryReserveTask(bytes: spec.cost) == false { return position }
         }
         return specs.count
     }

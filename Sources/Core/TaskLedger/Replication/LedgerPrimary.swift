@@ -92,7 +92,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     public var backups: [StoreHolder] { followers.lazy.filter(\.isBackup).map(\.holder) }
 
     /// Returns whether commits need the follower's acknowledgement.
-    private func isRequired(_ follower: Follower) -> Bool {
+    private func isRequiredForCommit(_ follower: Follower) -> Bool {
         follower.isBackup || follower.holder == promotionCandidate || follower.holder == nearlyCaughtUpLearner
     }
 
@@ -106,7 +106,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Appends an event. `takeCommitted` returns `action` once the entry is committed.
     public mutating func append(_ event: LedgerEvent, then action: Action? = nil) {
         invariant(
-            isValidIfLease(event), "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
+            passesLeaseCheck(event), "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
         let position = copy.append(event, in: term)
         uncommittedCost += event.cost
         uncommittedSizes.append(event.cost)
@@ -115,7 +115,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Returns false for a lease of a task that is not pending, or whose fencing token is not the task's next token.
     /// Runs, terms and attempts only increase, so the next token is greater than the earlier tokens of this ledger.
-    private func isValidIfLease(_ event: LedgerEvent) -> Bool {
+    private func passesLeaseCheck(_ event: LedgerEvent) -> Bool {
         guard case .leased(let task, let lease) = event else { return true }
         return state.tasks.withRecord(task) {
             $0.status == .pending && lease.token == FencingToken(run: $0.run, term: term, attempt: $0.attempts &+ 1)
@@ -123,7 +123,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     /// Returns the entries that were not passed to the journal yet, and marks them as written.
-    public mutating func takeUnwritten() -> [LedgerEntry] {
+    public mutating func takeUnwrittenEntries() -> [LedgerEntry] {
         guard written < copy.last.sequence else { return [] }
         defer { written = copy.last.sequence }
         // The entries are still in memory: only committed entries are trimmed, and only durable entries are committed.
@@ -161,7 +161,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     /// Removes and returns all pending actions, whose entries this primary can no longer commit.
-    public mutating func takeUncommitted() -> [Action] {
+    public mutating func takeUncommittedActions() -> [Action] {
         defer { actions.removeAll() }
         return actions.map(\.action)
     }
@@ -176,7 +176,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// The sequence number up to which this node and all required followers hold the entries.
     private var replicatedUpTo: UInt64 {
         var replicatedUpTo = min(copy.last.sequence, durable)
-        for follower in followers where isRequired(follower) {
+        for follower in followers where isRequiredForCommit(follower) {
             replicatedUpTo = min(replicatedUpTo, follower.acknowledged)
         }
         return replicatedUpTo
@@ -259,16 +259,18 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     ///
     /// - Parameter parts: The number of full-copy chunks that may be sent to all followers together. Decremented for
     ///   each chunk.
-    public mutating func flush(
+    public mutating func replicateNewEntries(
         isLinked: (NodeName) -> Bool, parts: inout Int, into effects: inout [ReplicationEffect]
     ) {
         hasMoreToCopy = false
         for index in followers.indices where isLinked(followers[index].holder.name) {
-            fillWindow(index, &parts, &effects)
+            fillRequestWindow(ofFollowerAt: index, parts: &parts, into: &effects)
         }
     }
 
-    private mutating func fillWindow(_ index: Int, _ parts: inout Int, _ effects: inout [ReplicationEffect]) {
+    private mutating func fillRequestWindow(
+        ofFollowerAt index: Int, parts: inout Int, into effects: inout [ReplicationEffect]
+    ) {
         while followers[index].requestsInFlight < Limits.replicationWindow {
             let holder = followers[index].holder
             let epoch = followers[index].epoch
@@ -277,26 +279,27 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 return
             case .probing(isProbeInFlight: false):
                 followers[index].progress = .probing(isProbeInFlight: true)
-                effects.append(.append(appendRequest(after: copy.last, []), to: holder, epoch: epoch))
+                effects.append(.append(makeAppendRequest(after: copy.last, entries: []), to: holder, epoch: epoch))
             case .streaming(let sent):
                 guard sent != copy.last else { return }
                 guard let entries = copy.entries(after: sent.sequence, within: .append) else {
-                    return startCopy(index, &parts, &effects)
+                    return startFullCopy(toFollowerAt: index, parts: &parts, into: &effects)
                 }
-                effects.append(.append(appendRequest(after: sent, entries), to: holder, epoch: epoch))
+                effects.append(.append(makeAppendRequest(after: sent, entries: entries), to: holder, epoch: epoch))
                 followers[index].progress = .streaming(sent: entries.last?.position ?? sent)
             case .copying(let scan, let sent):
                 if sent != copy.last, let scan {
                     guard let entries = copy.entries(after: sent.sequence, within: .append) else {
-                        return startCopy(index, &parts, &effects)
+                        return startFullCopy(toFollowerAt: index, parts: &parts, into: &effects)
                     }
-                    effects.append(.append(appendRequest(after: sent, entries), to: holder, epoch: epoch))
+                    effects.append(.append(makeAppendRequest(after: sent, entries: entries), to: holder, epoch: epoch))
                     followers[index].progress = .copying(scan, sent: entries.last?.position ?? sent)
                 } else if parts == 0 {
                     hasMoreToCopy = true
                     return
                 } else {
-                    effects.append(.copy(nextCopyChunk(index, scan), to: holder, epoch: epoch))
+                    effects.append(
+                        .copy(nextCopyChunk(forFollowerAt: index, continuing: scan), to: holder, epoch: epoch))
                     parts -= 1
                 }
             }
@@ -304,17 +307,20 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
     }
 
-    private mutating func startCopy(_ index: Int, _ parts: inout Int, _ effects: inout [ReplicationEffect]) {
+    private mutating func startFullCopy(
+        toFollowerAt index: Int, parts: inout Int, into effects: inout [ReplicationEffect]
+    ) {
         followers[index].epoch &+= 1
         followers[index].requestsInFlight = 0
         followers[index].progress = .copying(nil, sent: copy.last)
-        fillWindow(index, &parts, &effects)
+        fillRequestWindow(ofFollowerAt: index, parts: &parts, into: &effects)
     }
 
     /// Builds the next chunk of a full copy for a follower.
     ///
     /// - Parameter scanInProgress: The progress of the copy, or nil for its first chunk.
-    private mutating func nextCopyChunk(_ index: Int, _ scanInProgress: LedgerScan?) -> CopyRequest {
+    private mutating func nextCopyChunk(forFollowerAt index: Int, continuing scanInProgress: LedgerScan?) -> CopyRequest
+    {
         // Start the scan only now: the first chunk's position covers the tasks that arrived since the copy was
         // scheduled.
         var scan = scanInProgress ?? LedgerScan(copy.state)
@@ -333,7 +339,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             evictedCounts: scan.isDone ? copy.state.evictions.counts : TaskCounts())
     }
 
-    private func appendRequest(after position: LogPosition, _ entries: [LedgerEntry], offerAfter: UInt64 = 0)
+    private func makeAppendRequest(after position: LogPosition, entries: [LedgerEntry], offerAfter: UInt64 = 0)
         -> AppendRequest
     {
         AppendRequest(
@@ -371,11 +377,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             // Ignore a position beyond this log, which only a faulty replica would report.
             guard position.sequence <= copy.last.sequence else { return .none }
             if case .probing = followers[index].progress {
-                startStreaming(index, at: position, &effects)
+                startStreaming(toFollowerAt: index, from: position, into: &effects)
             } else {
                 followers[index].acknowledged = max(followers[index].acknowledged, position.sequence)
             }
-            requestPromotionIfReady(index, &effects)
+            requestPromotionIfReady(ofLearnerAt: index, into: &effects)
             return .none
         case .copying:
             return .none
@@ -391,15 +397,15 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             followers[index].epoch &+= 1
             followers[index].requestsInFlight = 0
             if copy.contains(last) == true, copy.hasEntries(after: last.sequence) {
-                startStreaming(index, at: last, &effects)
+                startStreaming(toFollowerAt: index, from: last, into: &effects)
                 return .none
             }
-            checkForLostEntries(index, upTo: last.sequence, &effects)
+            checkForLostEntries(ofFollowerAt: index, upTo: last.sequence, into: &effects)
             if isComplete {
                 followers[index].progress = .copying(nil, sent: copy.last)
             } else if let end = tail.last?.position {
                 followers[index].progress = .probing(isProbeInFlight: true)
-                let request = appendRequest(after: copy.last, [], offerAfter: end.sequence)
+                let request = makeAppendRequest(after: copy.last, entries: [], offerAfter: end.sequence)
                 effects.append(.append(request, to: followers[index].holder, epoch: followers[index].epoch))
                 followers[index].requestsInFlight = 1
             }
@@ -408,8 +414,10 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     /// Starts streaming to a follower whose log is a prefix of this log, ending at `position`.
-    private mutating func startStreaming(_ index: Int, at position: LogPosition, _ effects: inout [ReplicationEffect]) {
-        checkForLostEntries(index, upTo: position.sequence, &effects)
+    private mutating func startStreaming(
+        toFollowerAt index: Int, from position: LogPosition, into effects: inout [ReplicationEffect]
+    ) {
+        checkForLostEntries(ofFollowerAt: index, upTo: position.sequence, into: &effects)
         followers[index].acknowledged = max(followers[index].acknowledged, position.sequence)
         followers[index].progress = .streaming(sent: position)
     }
@@ -420,18 +428,18 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Such a backup replica is reported, so that the next view removes it and it cannot become the primary before it
     /// has caught up.
     private mutating func checkForLostEntries(
-        _ index: Int, upTo reported: UInt64, _ effects: inout [ReplicationEffect]
+        ofFollowerAt index: Int, upTo reported: UInt64, into effects: inout [ReplicationEffect]
     ) {
         let follower = followers[index]
         guard reported < follower.acknowledged || follower.isBackup && reported < committed else { return }
         followers[index].acknowledged = reported
         guard follower.isBackup else { return }
         followers[index].hasLostEntries = true
-        reportUnreachable(index, &effects)
+        reportUnreachableFollower(at: index, into: &effects)
     }
 
     /// Requests the promotion of a learner that has caught up, or makes commits wait for a learner that nearly has.
-    private mutating func requestPromotionIfReady(_ index: Int, _ effects: inout [ReplicationEffect]) {
+    private mutating func requestPromotionIfReady(ofLearnerAt index: Int, into effects: inout [ReplicationEffect]) {
         let follower = followers[index]
         guard !follower.isBackup, promotionCandidate == nil, case .streaming = follower.progress else { return }
         guard follower.acknowledged >= max(lastInheritedSequence, committed) else {
@@ -451,14 +459,16 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         else {
             return
         }
-        markFailing(index, at: now)
+        markFollowerFailing(index: index, at: now)
     }
 
     public mutating func handleLinkDown(_ name: NodeName, at now: Instant) {
-        if let index = followers.firstIndex(where: { $0.holder.name == name }) { markFailing(index, at: now) }
+        if let index = followers.firstIndex(where: { $0.holder.name == name }) {
+            markFollowerFailing(index: index, at: now)
+        }
     }
 
-    private mutating func markFailing(_ index: Int, at now: Instant) {
+    private mutating func markFollowerFailing(index: Int, at now: Instant) {
         followers[index].resetProgress()
         if followers[index].failingSince == nil { followers[index].failingSince = now }
         if followers[index].holder == nearlyCaughtUpLearner { nearlyCaughtUpLearner = nil }
@@ -469,12 +479,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     ///
     /// - Parameter roundTripAllowance: The extra time that a node's response may take because of the network round
     ///   trip.
-    public mutating func checkFollowers(
+    public mutating func checkFollowerTimeouts(
         at now: Instant, isLinked: (NodeName) -> Bool, roundTripAllowance: (NodeName) -> Duration = { _ in .zero },
         into effects: inout [ReplicationEffect]
     ) {
-        slowBackups.checkLocalDisk(durable: durable, isWaiting: awaitsDurability, at: now)
-        slowBackups.removeCounts(exceptFor: followers.map(\.holder.name))
+        slowBackups.suspendIfLocalDiskIsSlow(durable: durable, isWaiting: awaitsDurability, at: now)
+        slowBackups.removeLateResponseCounts(exceptFor: followers.map(\.holder.name))
         for index in followers.indices.reversed() {
             followers[index].roundTripAllowance = roundTripAllowance(followers[index].holder.name)
             let timeout = Limits.replicaTimeout + followers[index].roundTripAllowance
@@ -486,8 +496,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             // Report lost entries repeatedly: a report is invalid in a later view, which may have been decided before
             // the report arrived.
             let hasLostEntries = follower.hasLostEntries && follower.acknowledged < committed
-            if isFailing || isUnresponsive && isRequired(follower) || hasLostEntries {
-                if follower.isBackup { reportUnreachable(index, &effects) } else { failLearner(index, &effects) }
+            if isFailing || isUnresponsive && isRequiredForCommit(follower) || hasLostEntries {
+                if follower.isBackup {
+                    reportUnreachableFollower(at: index, into: &effects)
+                } else {
+                    dropFailedLearner(at: index, into: &effects)
+                }
             }
         }
         guard let promotionCandidate else { return }
@@ -497,7 +511,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 : .requestPromotion(id, term, learner: promotionCandidate, view: viewNumber))
     }
 
-    /// Returns whether every follower is a connected, up-to-date backup replica, so that `checkFollowers` has nothing
+    /// Returns whether every follower is a connected, up-to-date backup replica, so that `checkFollowerTimeouts` has nothing
     /// to do.
     public func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
         let last = copy.last.sequence
@@ -512,15 +526,15 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Requests that the voters remove a slow backup replica, once there are enough other replicas.
     mutating func requestRemoval(_ backup: StoreHolder, into effects: inout [ReplicationEffect]) {
         guard let index = followers.firstIndex(where: { $0.holder == backup && $0.isBackup }) else { return }
-        reportUnreachable(index, &effects)
+        reportUnreachableFollower(at: index, into: &effects)
     }
 
-    private mutating func reportUnreachable(_ index: Int, _ effects: inout [ReplicationEffect]) {
+    private mutating func reportUnreachableFollower(at index: Int, into effects: inout [ReplicationEffect]) {
         effects.append(.unreachable(id, term, backup: followers[index].holder, view: viewNumber))
     }
 
     /// Drops a failed learner. If its promotion is pending, commits still require it until the next view is installed.
-    private mutating func failLearner(_ index: Int, _ effects: inout [ReplicationEffect]) {
+    private mutating func dropFailedLearner(at index: Int, into effects: inout [ReplicationEffect]) {
         let name = followers[index].holder.name
         failedLearners.removeAll { $0 == name }
         failedLearners.append(name)
@@ -535,7 +549,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Requests the promotion of a learner that has caught up, after a new view invalidated the previous request.
     public mutating func retryPromotions(into effects: inout [ReplicationEffect]) {
-        for index in followers.indices { requestPromotionIfReady(index, &effects) }
+        for index in followers.indices { requestPromotionIfReady(ofLearnerAt: index, into: &effects) }
     }
 }
 

@@ -49,7 +49,7 @@ public struct OrphanedCopy: Sendable {
     public init() {}
 
     /// Returns the key shard whose home receives a task that has lost its ledger. All nodes choose the same shard.
-    public static func shard(of id: TaskID, _ spec: TaskSpec) -> KeyShard {
+    public static func adoptingShard(for id: TaskID, spec: TaskSpec) -> KeyShard {
         spec.homeShard ?? KeyShard(of: "\(id)", in: .idempotency)
     }
 
@@ -57,17 +57,17 @@ public struct OrphanedCopy: Sendable {
     ///
     /// A second replica of that ledger may appear long after the task was evicted. The key belongs to the shard through
     /// which the task was adopted, and moves with that shard.
-    public static func adoptionMarker(of id: TaskID, in shard: KeyShard) -> KeyName {
+    public static func adoptionMarkerKey(of id: TaskID, in shard: KeyShard) -> KeyName {
         KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
     }
 
     /// Returns the reserved key that records which tasks a forced primary may have missed
-    /// (`OwnedLedger.recordMissedRange`).
-    static func missedRangeMarker(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)missed/\(ledger)") }
+    /// (`OwnedLedger.recordPossiblyLostTaskRange`).
+    static func missedRangeMarkerKey(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)missed/\(ledger)") }
 
     /// Returns the reserved key that records that a ledger expects more of a backup
     /// (`TaskOwner.awaitsRestoredParents`).
-    static func restoreMarker(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)restoring/\(ledger)") }
+    static func restoreMarkerKey(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)restoring/\(ledger)") }
 
     static func isMarker(_ name: KeyName) -> Bool { name.key.hasPrefix(markerPrefix) }
 
@@ -100,10 +100,10 @@ public struct OrphanedCopy: Sendable {
                 pendingItems.removeLast()
                 items.append(item)
             } else if remaining > 0, !areUnconfirmedKnown {
-                remaining -= collectUnconfirmed(in: copy, limit: remaining)
+                remaining -= collectUnconfirmedTasks(in: copy, limit: remaining)
             } else if remaining > 0, !isScanComplete {
                 remaining -= 1
-                scanRecord(copy.state.tasks.next(after: last), of: copy, now)
+                scanRecord(copy.state.tasks.firstRecord(after: last), of: copy, now)
             } else {
                 break
             }
@@ -112,7 +112,7 @@ public struct OrphanedCopy: Sendable {
     }
 
     /// Collects the unconfirmed tasks of up to `limit` entries, and returns the number of entries examined.
-    private mutating func collectUnconfirmed(in copy: LedgerCopy, limit: Int) -> Int {
+    private mutating func collectUnconfirmedTasks(in copy: LedgerCopy, limit: Int) -> Int {
         let start = scannedSequence
         guard let entries = copy.unconfirmedEntries(after: &scannedSequence, limit: limit) else {
             areUnconfirmedKnown = true
@@ -195,7 +195,7 @@ public struct OrphanedCopy: Sendable {
         )
         var parts = Self.eventBatches(
             accepting: ([root] + named).map { Acceptance($0) } + (grouped.isEmpty ? [] : [gate]), named, in: copy, now)
-        for some in grouped.parts(within: .groupAdoption, cost: \.spec.cost) {
+        for some in grouped.splitIntoBatches(within: .groupAdoption, cost: \.spec.cost) {
             parts += Self.eventBatches(accepting: some.map { Acceptance($0) }, Array(some), in: copy, now)
         }
         if !grouped.isEmpty, let placeholderNode = NodeName("rescue") {

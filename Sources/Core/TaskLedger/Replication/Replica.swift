@@ -9,7 +9,7 @@ public import ApusPrimitives
 /// - Copy requests build a new copy alongside the current one, and the last chunk replaces the current copy atomically.
 ///   A listed replica therefore never holds less than it has acknowledged. Delayed chunks from an earlier link are
 ///   rejected: a chunk of another copy, or a chunk of this term that ends before `last`.
-/// - `seal` is called when an installed view gives the ledger a higher term. A Paxos promise never seals, because the
+/// - `sealTerm` is called when an installed view gives the ledger a higher term. A Paxos promise never seals, because the
 ///   ballot may fail.
 ///
 /// The caller is responsible for durability. It writes the resulting `JournalRecord`s, and sends the reply only once
@@ -40,7 +40,7 @@ public struct Replica: Sendable {
         followedTerm = copy.highestTerm
     }
 
-    public mutating func seal(_ term: Term, into records: inout [JournalRecord]) {
+    public mutating func sealTerm(_ term: Term, into records: inout [JournalRecord]) {
         guard term > copy.highestTerm else { return }
         copy.observeTerm(term)
         records.append(.seen(copy.id, term))
@@ -48,7 +48,7 @@ public struct Replica: Sendable {
 
     public mutating func handle(_ request: AppendRequest, into records: inout [JournalRecord]) -> ReplicaReply {
         guard request.term >= copy.highestTerm else { return .sealed(copy.highestTerm) }
-        seal(request.term, into: &records)
+        sealTerm(request.term, into: &records)
         followedTerm = request.term
         let (lastBefore, committedBefore) = (copy.last, copy.committed)
         defer {
@@ -64,7 +64,7 @@ public struct Replica: Sendable {
         if var partialCopy = incoming, partialCopy.highestTerm == request.term, request.previous == partialCopy.last {
             incoming = nil  // Keep the reference unique to avoid copy-on-write.
             var appended: [LedgerEntry] = []
-            for entry in request.entries where isNextEntry(entry, partialCopy.last, request.term) {
+            for entry in request.entries where isNextEntry(entry, after: partialCopy.last, inTerm: request.term) {
                 partialCopy.apply(entry)
                 appended.append(entry)
             }
@@ -80,7 +80,7 @@ public struct Replica: Sendable {
             if !appended.isEmpty { records.append(.entries(copy.id, .held, appended, committed: copy.committed)) }
         }
         for entry in request.entries {
-            if isNextEntry(entry, copy.last, request.term) {
+            if isNextEntry(entry, after: copy.last, inTerm: request.term) {
                 copy.apply(entry)
                 appended.append(entry)
             } else if copy.contains(entry.position) != true {
@@ -98,7 +98,7 @@ public struct Replica: Sendable {
 
     public mutating func handle(_ request: CopyRequest, into records: inout [JournalRecord]) -> ReplicaReply {
         guard request.term >= copy.highestTerm else { return .sealed(copy.highestTerm) }
-        seal(request.term, into: &records)
+        sealTerm(request.term, into: &records)
         followedTerm = request.term
         defer { checkFollowedTerm() }
         guard !isOutdated(request) else { return .mismatch(last: copy.last, tail: [], isComplete: true) }
@@ -115,7 +115,7 @@ public struct Replica: Sendable {
         }
         incoming = nil
         for record in request.records { partialCopy.insert(record) }
-        partialCopy.bind(request.keys)
+        partialCopy.bindKeys(request.keys)
         if !request.keys.isEmpty { records.append(.copyKeys(copy.id, .incoming, request.keys)) }
         if !request.records.isEmpty { records.append(.copyRecords(copy.id, .incoming, request.records)) }
         guard request.isLast else {
@@ -148,15 +148,15 @@ public struct Replica: Sendable {
     }
 
     /// Discards the incoming copy after the primary has stopped sending it.
-    public mutating func abandonIncoming() { incoming = nil }
+    public mutating func discardIncomingCopy() { incoming = nil }
 
     public var hasSuperseded: Bool { superseded != nil }
 
-    public mutating func takeSuperseded() -> LedgerCopy? { superseded.take() }
+    public mutating func takeSupersededCopy() -> LedgerCopy? { superseded.take() }
 
     /// Returns up to one message of entries after `sequence` that are not known to be committed, and whether they reach
     /// the end of the log.
-    public func tail(after sequence: UInt64) -> (entries: [LedgerEntry], isWhole: Bool) {
+    public func uncommittedEntries(after sequence: UInt64) -> (entries: [LedgerEntry], isWhole: Bool) {
         let start = max(sequence, copy.committed)
         // After a full copy, the entries before the copy's position are not in memory.
         let first = copy.recentEntries.first.map { $0.position.sequence - 1 } ?? start
@@ -170,12 +170,12 @@ public struct Replica: Sendable {
         copy.last.term == request.term && request.position < copy.last
     }
 
-    private func isNextEntry(_ entry: LedgerEntry, _ last: LogPosition, _ term: Term) -> Bool {
+    private func isNextEntry(_ entry: LedgerEntry, after last: LogPosition, inTerm term: Term) -> Bool {
         entry.position.sequence == last.sequence + 1 && entry.position.term >= last.term && entry.position.term <= term
     }
 
     private func mismatchReply(_ request: AppendRequest) -> ReplicaReply {
-        let (entries, isWhole) = tail(after: request.offerAfter)
+        let (entries, isWhole) = uncommittedEntries(after: request.offerAfter)
         return .mismatch(last: copy.last, tail: entries, isComplete: isWhole)
     }
 }

@@ -31,7 +31,7 @@ struct SlowBackups: Sendable {
     }
 
     /// Suspends the detection while the local disk is slow too, because another replica would then not help.
-    mutating func checkLocalDisk(durable: UInt64, isWaiting: Bool, at now: Instant) {
+    mutating func suspendIfLocalDiskIsSlow(durable: UInt64, isWaiting: Bool, at now: Instant) {
         guard isWaiting else { return localSync = nil }
         guard let localSync, localSync.durable == durable else { return self.localSync = (durable, now) }
         if now - localSync.since > Limits.slowResponseThreshold {
@@ -39,11 +39,13 @@ struct SlowBackups: Sendable {
         }
     }
 
-    func contains(_ name: NodeName, at now: Instant) -> Bool {
+    func isMarkedSlow(_ name: NodeName, at now: Instant) -> Bool {
         slowReplicas.contains { $0.name == name && now < $0.until }
     }
 
-    mutating func removeCounts(exceptFor names: [NodeName]) { counts = counts.filter { names.contains($0.key) } }
+    mutating func removeLateResponseCounts(exceptFor names: [NodeName]) {
+        counts = counts.filter { names.contains($0.key) }
+    }
 }
 
 extension Limits {

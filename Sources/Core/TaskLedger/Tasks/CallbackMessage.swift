@@ -18,18 +18,20 @@ struct CallbackMessage {
         write(url)
         bytes += ",\"message\":{\"type\":".utf8
         write("\(spec.isWorkflow ? "workflow" : "task").\(record.status.name)")
-        write("timestamp", record.finishedAt)
+        writeMember("timestamp", value: record.finishedAt)
         bytes += ",\"data\":{\"id\":".utf8
         write(record.id.description)
-        write("task_type", spec.type)
-        write("queue", spec.queue)
-        write("status", record.status.name)
+        writeMember("task_type", value: spec.type)
+        writeMember("queue", value: spec.queue)
+        writeMember("status", value: record.status.name)
         bytes += ",\"run\":\(record.run),\"attempts\":\(record.startedAttempts)".utf8
-        write("created_at", record.id.createdAt)
-        if let start = record.startedAt { write("started_at", start) }
-        write("finished_at", record.finishedAt)
-        if let worker = record.worker { write("worker", worker.rawValue) }
-        if let part = spec.workflow, part.workflow != record.id { write("workflow", part.workflow.description) }
+        writeMember("created_at", value: record.id.createdAt)
+        if let start = record.startedAt { writeMember("started_at", value: start) }
+        writeMember("finished_at", value: record.finishedAt)
+        if let worker = record.worker { writeMember("worker", value: worker.rawValue) }
+        if let part = spec.workflow, part.workflow != record.id {
+            writeMember("workflow", value: part.workflow.description)
+        }
         if !spec.metadata.isEmpty {
             bytes += ",\"metadata\":{".utf8
             for (position, label) in spec.metadata.enumerated() {
@@ -54,18 +56,18 @@ struct CallbackMessage {
         guard record.status != .completed, let failure = record.failure else { return }
         bytes += ",\"error\":{\"type\":".utf8
         write(failure.type)
-        write("message", failure.message)
+        writeMember("message", value: failure.message)
         bytes += ",\"retryable\":\(failure.isRetryable)}".utf8
     }
 
-    private mutating func write(_ name: String, _ value: String) {
+    private mutating func writeMember(_ name: String, value: String) {
         bytes += ",\"\(name)\":".utf8
         write(value)
     }
 
-    private mutating func write(_ name: String, _ value: Timestamp?) {
+    private mutating func writeMember(_ name: String, value: Timestamp?) {
         guard let value else { return }
-        write(name, value.rfc3339)
+        writeMember(name, value: value.rfc3339)
     }
 
     private mutating func write(_ text: String) {

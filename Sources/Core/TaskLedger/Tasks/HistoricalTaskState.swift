@@ -77,7 +77,7 @@ extension TaskRecord {
     /// predecessor's, a change gets the time of the change before it.
     private func timeline() -> [(at: Timestamp, change: HistoricalTaskState.Change)] {
         var all: [(at: Timestamp, change: HistoricalTaskState.Change)] = []
-        func addAttempt(_ node: NodeName?, _ leasedAt: Timestamp?, _ startedAt: Timestamp?) {
+        func addAttempt(on node: NodeName?, leasedAt: Timestamp?, startedAt: Timestamp?) {
             guard let leasedAt else { return }
             // The history records an attempt only when it ends, so cancellation requests made during the attempt
             // precede it.
@@ -90,11 +90,11 @@ extension TaskRecord {
                 .map(\.element)
         }
         for step in history.steps {
-            addAttempt(step.node, step.leasedAt, step.startedAt)
+            addAttempt(on: step.node, leasedAt: step.leasedAt, startedAt: step.startedAt)
             all.append((step.at, .step(step)))
         }
         if status.isFinal {
-            addAttempt(worker, leasedAt, startedAt)
+            addAttempt(on: worker, leasedAt: leasedAt, startedAt: startedAt)
             let at = finishedAt ?? id.createdAt
             all.append(
                 (
@@ -102,7 +102,7 @@ extension TaskRecord {
                     .step(TaskHistory.Step(kind: .ended(status, failure), at: at, run: run, token: finalToken))
                 ))
         } else if let lease {
-            addAttempt(lease.holder.name, leasedAt, lease.isStarted ? startedAt : nil)
+            addAttempt(on: lease.holder.name, leasedAt: leasedAt, startedAt: lease.isStarted ? startedAt : nil)
         }
         for index in all.indices.dropFirst() { all[index].at = max(all[index].at, all[index - 1].at) }
         return all
@@ -149,10 +149,10 @@ extension HistoricalTaskState {
         case .attemptFailed(let failure):
             endAttempt()
             self.failure = failure
-            schedule(at: step.due.map(wallClock))
+            markPendingOrScheduled(due: step.due.map(wallClock))
         case .interrupted(let isBlamed):
             if isBlamed { interruptions += 1 }
-            schedule(at: nil)
+            markPendingOrScheduled(due: nil)
         case .ended(let status, let failure):
             endAttempt()
             self.status = status
@@ -163,18 +163,18 @@ extension HistoricalTaskState {
             let isBlocked = blockedRuns.contains(step.run)
             self = HistoricalTaskState(
                 status: isBlocked ? .blocked : .pending, priority: priority, run: step.run, blockedRuns: blockedRuns)
-            if !isBlocked { schedule(at: step.due.map(wallClock)) }
+            if !isBlocked { markPendingOrScheduled(due: step.due.map(wallClock)) }
         case .changed(let priority, from: _):
             self.priority = priority
-            if status != .blocked { schedule(at: step.due.map(wallClock)) }
+            if status != .blocked { markPendingOrScheduled(due: step.due.map(wallClock)) }
         case .cancelRequested:
             isCancelRequested = true
         case .released:
-            schedule(at: step.due.map(wallClock))
+            markPendingOrScheduled(due: step.due.map(wallClock))
         case .suspended(let isBlocked):
             endAttempt()
             failure = nil
-            schedule(at: step.due.map(wallClock))
+            markPendingOrScheduled(due: step.due.map(wallClock))
             if isBlocked { status = .blocked }
         }
     }
@@ -184,7 +184,7 @@ extension HistoricalTaskState {
         if status == .processing, startedAt == nil { attempt += 1 }
     }
 
-    private mutating func schedule(at due: Timestamp?) {
+    private mutating func markPendingOrScheduled(due: Timestamp?) {
         status = due == nil ? .pending : .scheduled
         self.due = due
     }

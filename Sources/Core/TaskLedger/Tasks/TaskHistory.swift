@@ -172,13 +172,14 @@ extension TaskRecord {
             all += Self.transitions(of: end)
         } else if let lease {
             all += Self.attemptTransitions(
-                lease.token, lease.holder.name, run, leasedAt, lease.isStarted ? startedAt : nil)
+                token: lease.token, node: lease.holder.name, run: run, leasedAt: leasedAt,
+                startedAt: lease.isStarted ? startedAt : nil)
         }
         return all
     }
 
     private static func attemptTransitions(
-        _ token: FencingToken?, _ node: NodeName?, _ run: UInt32, _ leasedAt: Timestamp?, _ startedAt: Timestamp?
+        token: FencingToken?, node: NodeName?, run: UInt32, leasedAt: Timestamp?, startedAt: Timestamp?
     ) -> [TaskTransition] {
         [(TaskTransition.Kind.leased, leasedAt), (.started, startedAt)].compactMap { kind, at in
             at.map {
@@ -190,7 +191,8 @@ extension TaskRecord {
 
     private static func transitions(of step: TaskHistory.Step) -> [TaskTransition] {
         var all = attemptTransitions(
-            step.token, step.node, step.run, step.leasedAt, step.leasedAt == nil ? nil : step.startedAt)
+            token: step.token, node: step.node, run: step.run, leasedAt: step.leasedAt,
+            startedAt: step.leasedAt == nil ? nil : step.startedAt)
         var last = TaskTransition(
             kind: .retried, at: step.at, node: step.node, run: step.run, attempt: step.token?.attempt,
             term: step.token?.term)

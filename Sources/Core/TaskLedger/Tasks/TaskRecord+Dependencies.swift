@@ -62,7 +62,7 @@ extension TaskRecord {
             history.append(TaskHistory.Step(kind: .released, at: at, run: run, due: due))
         case .unsatisfiable(let status, let failure):
             self.failure = failure
-            finish(status, nil, at)
+            finish(as: status, token: nil, at: at)
         }
     }
 
@@ -104,7 +104,7 @@ extension TaskRecord {
     public var awaitsGroup: Bool { status == .blocked && spec.join?.group != nil && !hasGroupWaitEnded }
 
     /// Ends the step's wait for its group, and unblocks the step if nothing else blocks it.
-    mutating func endGroupWait(_ at: Timestamp) {
+    mutating func endGroupWait(at: Timestamp) {
         guard awaitsGroup else { return }
         hasGroupWaitEnded = true
         guard dependencyState == .satisfied, !staysBlocked else { return }

@@ -37,13 +37,15 @@ struct RareFields: Boxable {
 }
 
 extension TaskRecord {
-    var rareFields: RareFields? { executionState.get { $0.rareFields.value } }
+    var rareFields: RareFields? { executionState.readField { $0.rareFields.value } }
 
     mutating func updateRareFields(_ change: (inout RareFields) -> Void) {
         var value = rareFields ?? RareFields()
         change(&value)
         let isDefault = value == RareFields()
-        executionState.set(isDefault: isDefault) { $0.rareFields.set(isDefault: isDefault) { $0 = value } }
+        executionState.updateValue(isDefault: isDefault) {
+            $0.rareFields.updateValue(isDefault: isDefault) { $0 = value }
+        }
     }
 
     /// Whether any field of `RareFields` is set.
@@ -96,89 +98,89 @@ extension TaskRecord {
 extension TaskRecord {
     /// The lease of the current attempt. Nil unless the task is `processing`.
     public package(set) var lease: Lease? {
-        get { executionState.get { $0.lease } }
-        set { executionState.set(isDefault: newValue == nil) { $0.lease = newValue } }
+        get { executionState.readField { $0.lease } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.lease = newValue } }
     }
     /// The number of leases in this run.
     public package(set) var attempts: UInt32 {
-        get { executionState.get { $0.attempts } ?? 0 }
-        set { executionState.set(isDefault: newValue == 0) { $0.attempts = newValue } }
+        get { executionState.readField { $0.attempts } ?? 0 }
+        set { executionState.updateValue(isDefault: newValue == 0) { $0.attempts = newValue } }
     }
     /// The number of leases in this run that ended before their attempt started, because the grant never arrived or was
     /// returned.
     public package(set) var unstartedLeases: UInt32 {
-        get { executionState.get { $0.unstartedLeases } ?? 0 }
-        set { executionState.set(isDefault: newValue == 0) { $0.unstartedLeases = newValue } }
+        get { executionState.readField { $0.unstartedLeases } ?? 0 }
+        set { executionState.updateValue(isDefault: newValue == 0) { $0.unstartedLeases = newValue } }
     }
     /// The number of failed attempts in this run.
     public package(set) var failures: UInt32 {
-        get { executionState.get { $0.failures } ?? 0 }
-        set { executionState.set(isDefault: newValue == 0) { $0.failures = newValue } }
+        get { executionState.readField { $0.failures } ?? 0 }
+        set { executionState.updateValue(isDefault: newValue == 0) { $0.failures = newValue } }
     }
     /// The number of interruptions in this run that count against the task.
     public package(set) var interruptions: UInt32 {
-        get { executionState.get { $0.interruptions } ?? 0 }
-        set { executionState.set(isDefault: newValue == 0) { $0.interruptions = newValue } }
+        get { executionState.readField { $0.interruptions } ?? 0 }
+        set { executionState.updateValue(isDefault: newValue == 0) { $0.interruptions = newValue } }
     }
     /// The number of interruptions before the last new checkpoint or suspension.
     public package(set) var interruptionsBeforeProgress: UInt32 {
-        get { executionState.get { $0.interruptionsBeforeProgress } ?? 0 }
-        set { executionState.set(isDefault: newValue == 0) { $0.interruptionsBeforeProgress = newValue } }
+        get { executionState.readField { $0.interruptionsBeforeProgress } ?? 0 }
+        set { executionState.updateValue(isDefault: newValue == 0) { $0.interruptionsBeforeProgress = newValue } }
     }
     public package(set) var duplicatesDiscarded: UInt32 {
-        get { executionState.get { $0.duplicatesDiscarded } ?? 0 }
-        set { executionState.set(isDefault: newValue == 0) { $0.duplicatesDiscarded = newValue } }
+        get { executionState.readField { $0.duplicatesDiscarded } ?? 0 }
+        set { executionState.updateValue(isDefault: newValue == 0) { $0.duplicatesDiscarded = newValue } }
     }
     /// When the last attempt started.
     public package(set) var startedAt: Timestamp? {
-        get { executionState.get { $0.startedAt } }
-        set { executionState.set(isDefault: newValue == nil) { $0.startedAt = newValue } }
+        get { executionState.readField { $0.startedAt } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.startedAt = newValue } }
     }
     /// The executor of the last attempt.
     public package(set) var worker: NodeName? {
-        get { executionState.get { $0.worker } }
-        set { executionState.set(isDefault: newValue == nil) { $0.worker = newValue } }
+        get { executionState.readField { $0.worker } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.worker = newValue } }
     }
     /// When the last attempt was leased; nil if that attempt is in the history.
     public package(set) var leasedAt: Timestamp? {
-        get { executionState.get { $0.leasedAt } }
-        set { executionState.set(isDefault: newValue == nil) { $0.leasedAt = newValue } }
+        get { executionState.readField { $0.leasedAt } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.leasedAt = newValue } }
     }
     public package(set) var finishedAt: Timestamp? {
-        get { executionState.get { $0.finishedAt } }
-        set { executionState.set(isDefault: newValue == nil) { $0.finishedAt = newValue } }
+        get { executionState.readField { $0.finishedAt } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.finishedAt = newValue } }
     }
     public package(set) var result: TaskResult? {
-        get { executionState.get { $0.result } }
-        set { executionState.set(isDefault: newValue == nil) { $0.result = newValue } }
+        get { executionState.readField { $0.result } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.result = newValue } }
     }
     /// The error of the last failed attempt.
     public package(set) var failure: TaskFailure? {
-        get { executionState.get { $0.failure } }
-        set { executionState.set(isDefault: newValue == nil) { $0.failure = newValue } }
+        get { executionState.readField { $0.failure } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.failure = newValue } }
     }
     /// The token of the attempt that produced the last outcome, in this run or the previous one.
     public package(set) var finalToken: FencingToken? {
-        get { executionState.get { $0.finalToken } }
-        set { executionState.set(isDefault: newValue == nil) { $0.finalToken = newValue } }
+        get { executionState.readField { $0.finalToken } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.finalToken = newValue } }
     }
     /// The step that caused a workflow to fail, once that is decided.
     public package(set) var failedBy: TaskID? {
-        get { executionState.get { $0.failedBy } }
-        set { executionState.set(isDefault: newValue == nil) { $0.failedBy = newValue } }
+        get { executionState.readField { $0.failedBy } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.failedBy = newValue } }
     }
     /// The JSON checkpoint for the next attempt or run, or empty if there is none.
     public package(set) var checkpoint: [UInt8] {
-        get { executionState.get { $0.checkpoint } ?? [] }
-        set { executionState.set(isDefault: newValue.isEmpty) { $0.checkpoint = newValue } }
+        get { executionState.readField { $0.checkpoint } ?? [] }
+        set { executionState.updateValue(isDefault: newValue.isEmpty) { $0.checkpoint = newValue } }
     }
-    /// The progress of the running attempt. The ledger does not store it; `TaskOwner.withProgress` fills it in.
+    /// The progress of the running attempt. The ledger does not store it; `TaskOwner.recordWithLatestProgress` fills it in.
     public package(set) var progress: TaskProgress? {
-        get { executionState.get { $0.progress } }
-        set { executionState.set(isDefault: newValue == nil) { $0.progress = newValue } }
+        get { executionState.readField { $0.progress } }
+        set { executionState.updateValue(isDefault: newValue == nil) { $0.progress = newValue } }
     }
     public package(set) var history: TaskHistory {
-        get { executionState.get { $0.history } ?? TaskHistory() }
-        set { executionState.set(isDefault: newValue == TaskHistory()) { $0.history = newValue } }
+        get { executionState.readField { $0.history } ?? TaskHistory() }
+        set { executionState.updateValue(isDefault: newValue == TaskHistory()) { $0.history = newValue } }
     }
 }

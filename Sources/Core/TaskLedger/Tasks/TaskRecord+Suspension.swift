@@ -24,11 +24,11 @@ extension TaskRecord {
             return "an at-most-once task cannot wait, because resuming would start it a second time"
         }
         if suspension.awaited.contains(where: { $0.id == id }) { return "a task cannot wait for itself" }
-        return awaited(after: suspension).count > Limits.awaited
+        return awaitedTargets(after: suspension).count > Limits.awaited
             ? "a task can wait for at most \(Limits.awaited) different tasks and signals in one run" : nil
     }
 
-    private func awaited(after suspension: Suspension) -> [Awaited] {
+    private func awaitedTargets(after suspension: Suspension) -> [Awaited] {
         suspension.awaited.reduce(into: awaited) { all, next in
             all.removeAll { $0.hasSameTarget(next) }
             all.append(Awaited(id: next.id, signal: next.signal))
@@ -38,7 +38,7 @@ extension TaskRecord {
     /// Applies a suspension after the attempt's lease has ended.
     mutating func suspend(_ suspension: Suspension, until due: Instant) {
         if let saved = suspension.checkpoint { checkpoint = saved }
-        awaited = Array(awaited(after: suspension).suffix(Limits.awaited))
+        awaited = Array(awaitedTargets(after: suspension).suffix(Limits.awaited))
         awaitsAny = suspension.isAny
         interruptionsBeforeProgress = interruptions
         failure = nil
@@ -56,10 +56,10 @@ extension TaskRecord {
             all[position].outcome?.result = nil
         }
         awaited = all
-        if awaitsAny || !isSuspended { resume(at) }
+        if awaitsAny || !isSuspended { resumeFromSuspension(at: at) }
     }
 
-    mutating func resume(_ at: Timestamp) {
+    mutating func resumeFromSuspension(at: Timestamp) {
         awaited = awaited.map { Awaited(id: $0.id, signal: $0.signal, outcome: $0.outcome, isOpen: false) }
         awaitsAny = false
         due = nil

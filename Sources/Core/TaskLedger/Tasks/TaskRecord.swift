@@ -188,7 +188,8 @@ public struct TaskRecord: Hashable, Sendable {
         if case .duplicateDiscarded = event { duplicatesDiscarded &+= 1 }
         guard !status.isFinal else {
             switch event {
-            case .retried(_, let run, let enqueuedAt, let at, let timing): startNewRun(run, enqueuedAt, at, timing)
+            case .retried(_, let run, let enqueuedAt, let at, let timing):
+                startNewRun(run, enqueuedAt: enqueuedAt, at: at, timing: timing)
             case .resultMoved(_, let token, let holders): moveResult(of: token, to: holders)
             case .callbackCreated: hasCallbackDelivery = true
             case .amended(_, let change): amend(change)
@@ -214,11 +215,11 @@ public struct TaskRecord: Hashable, Sendable {
             suspend(suspension, until: due)
         case .released(_, let at):
             if isSuspended {
-                resume(at)
+                resumeFromSuspension(at: at)
             } else if spec.isWorkflow {
                 isRestartingSteps = false
             } else {
-                endGroupWait(at)
+                endGroupWait(at: at)
             }
         case .workflowFailing(_, let step, _):
             failedBy = step
@@ -226,7 +227,7 @@ public struct TaskRecord: Hashable, Sendable {
             guard status.isFinal else { return }
             if steps > 0 { stepCount = steps }
             self.failure = failure
-            finish(status, nil, at)
+            finish(as: status, token: nil, at: at)
         case .leased(_, let lease):
             status = .processing
             due = nil
@@ -251,13 +252,13 @@ public struct TaskRecord: Hashable, Sendable {
             self.result = result
             worker = executor
             failure = nil
-            finish(.completed, token, at)
+            finish(as: .completed, token: token, at: at)
         case .failed(_, let token, let failure, let executor, let at):
             supersedeCurrentAttempt(by: token, at)
             self.failure = failure
             if let executor { worker = executor }
             failures &+= 1
-            finish(.failed, token, at)
+            finish(as: .failed, token: token, at: at)
         case .rescheduled(_, let token, let failure, let due, let at):
             guard lease?.token == token else { return }
             moveAttemptToHistory(.attemptFailed(failure), token, at, due: due)
@@ -287,9 +288,9 @@ public struct TaskRecord: Hashable, Sendable {
             if status != .blocked { status = due == nil ? .pending : .scheduled }
             history.append(step)
         case .cancelled(_, let at):
-            finish(.cancelled, lease?.token, at)
+            finish(as: .cancelled, token: lease?.token, at: at)
         case .expired(_, let at):
-            finish(.expired, lease?.token, at)
+            finish(as: .expired, token: lease?.token, at: at)
         case .dependencyEnded(_, let parent, let outcome, let at):
             applyParentOutcome(outcome, of: parent, at: at)
         }
@@ -301,7 +302,7 @@ public struct TaskRecord: Hashable, Sendable {
         result = .detached(detached)
     }
 
-    mutating func finish(_ status: TaskStatus, _ token: FencingToken?, _ at: Timestamp) {
+    mutating func finish(as status: TaskStatus, token: FencingToken?, at: Timestamp) {
         self.status = status
         finalToken = token
         finishedAt = at
@@ -328,7 +329,7 @@ public struct TaskRecord: Hashable, Sendable {
     }
 
     /// Starts a new run. `RunTiming` lists what it keeps and what it resets.
-    private mutating func startNewRun(_ run: UInt32, _ enqueuedAt: Instant, _ at: Timestamp, _ timing: RunTiming) {
+    private mutating func startNewRun(_ run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming) {
         guard run == self.run &+ 1 else { return }
         moveAttemptToHistory(.ended(status, failure), finalToken?.run == self.run ? finalToken : nil, finishedAt ?? at)
         self.run = run
@@ -362,13 +363,13 @@ public struct TaskRecord: Hashable, Sendable {
     }
 
     /// Blocks the task behind earlier tasks with the same ordering key.
-    mutating func block() {
+    mutating func blockOnOrderingKey() {
         isBlockedByOrderingKey = true
         status = .blocked
     }
 
     /// Marks the task as the first of its ordering lane, and unblocks it unless it waits for something else.
-    mutating func unblock() {
+    mutating func markFirstInOrderingLane() {
         isBlockedByOrderingKey = false
         guard status == .blocked, dependencyState != .waiting, !staysBlocked else { return }
         status = due == nil ? .pending : .scheduled

@@ -96,7 +96,7 @@ extension TaskRecord {
     /// Returns whether `holder` must keep the result of the attempt with this token.
     ///
     /// - Parameter isSettled: Whether the record's outcome, if any, is committed.
-    public func resultNeed(of token: FencingToken, by holder: StoreHolder, isSettled: Bool) -> ResultNeed {
+    public func resultRetentionNeed(of token: FencingToken, by holder: StoreHolder, isSettled: Bool) -> ResultNeed {
         if let (id, detached) = detachedResult, id.token == token {
             return detached.holders.contains(holder) || !isSettled ? .needed : .obsolete
         }

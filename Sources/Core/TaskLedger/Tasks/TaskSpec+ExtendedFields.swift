@@ -93,7 +93,7 @@ extension TaskSpec {
     /// Returns the spec of the task that represents a signal. The first waiter or the sender creates that task.
     ///
     /// - Parameter milliseconds: How long the caller waits for the signal. Nil means the maximum.
-    public static func signal(_ name: String, awaitedFor milliseconds: UInt64?) -> TaskSpec {
+    public static func signalTaskSpec(named name: String, awaitedFor milliseconds: UInt64?) -> TaskSpec {
         let horizon = Limits.horizonMilliseconds
         var spec = TaskSpec(
             type: waitType, queue: signalQueue,
@@ -105,7 +105,7 @@ extension TaskSpec {
     }
 
     /// Adds an unresolved signal to the task's dependencies.
-    public mutating func depend(onSignal name: String) {
+    public mutating func addDependency(onSignal name: String) {
         signals.append(Signal(name: name, position: dependencies.parents.count))
         dependencies.parents.append(TaskID(high: 0, low: 0))
     }
@@ -180,7 +180,7 @@ public struct Uniqueness: Hashable, Sendable {
     }
 
     /// Returns the key under which a lane names the task that holds its unique key, even after that task has finished.
-    static func holderKey(of lane: String) -> KeyName {
+    static func uniqueHolderKey(ofLane lane: String) -> KeyName {
         KeyName(key: TaskSpec.reservedKeyPrefix + "unique/", orderingKey: lane)
     }
 }

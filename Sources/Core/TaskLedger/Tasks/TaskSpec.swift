@@ -104,58 +104,62 @@ public struct TaskSpec: Hashable, Sendable {
 
     /// The task's role in its workflow, or nil if it belongs to none.
     public var workflow: WorkflowPart? {
-        get { optionalFields.get { $0.workflow } }
-        set { optionalFields.set(isDefault: newValue == nil) { $0.workflow = newValue } }
+        get { optionalFields.readField { $0.workflow } }
+        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.workflow = newValue } }
     }
     /// The idempotency key, under which the task is accepted once however often it is submitted.
     public var idempotency: Idempotency? {
-        get { optionalFields.get { $0.idempotency } }
-        set { optionalFields.set(isDefault: newValue == nil) { $0.idempotency = newValue } }
+        get { optionalFields.readField { $0.idempotency } }
+        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.idempotency = newValue } }
     }
     /// The ordering key, at most `Limits.keyBytes` long. Tasks with the same key run one at a time, in acceptance
     /// order.
     public var orderingKey: String? {
-        get { optionalFields.get { $0.orderingKey } }
-        set { optionalFields.set(isDefault: newValue == nil) { $0.orderingKey = newValue } }
+        get { optionalFields.readField { $0.orderingKey } }
+        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.orderingKey = newValue } }
     }
     /// The fairness key, 1...`Limits.fairnessKeyBytes` bytes long. Within a queue and priority, the keys take turns.
     /// Tasks without a key share one turn.
     public var fairnessKey: String? {
-        get { optionalFields.get { $0.fairnessKey } }
-        set { optionalFields.set(isDefault: newValue == nil) { $0.fairnessKey = newValue } }
+        get { optionalFields.readField { $0.fairnessKey } }
+        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.fairnessKey = newValue } }
     }
     /// The URL that receives a webhook when the task finishes. See `TaskOwner+Webhooks.swift`.
     public var callbackURL: String? {
-        get { optionalFields.get { $0.callbackURL } }
-        set { optionalFields.set(isDefault: newValue == nil) { $0.callbackURL = newValue } }
+        get { optionalFields.readField { $0.callbackURL } }
+        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.callbackURL = newValue } }
     }
     /// The submitter's name as the client reported it, 1...`Limits.submitterBytes` bytes long.
     public var submittedBy: String? {
-        get { optionalFields.get { $0.submittedBy } }
-        set { optionalFields.set(isDefault: newValue == nil) { $0.submittedBy = newValue } }
+        get { optionalFields.readField { $0.submittedBy } }
+        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.submittedBy = newValue } }
     }
     /// The encoded fields of a later release, which are preserved wherever the task is copied.
     public var unknownFields: [UInt8] {
-        get { optionalFields.get { $0.unknownFields } ?? [] }
-        set { optionalFields.set(isDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
+        get { optionalFields.readField { $0.unknownFields } ?? [] }
+        set { optionalFields.updateValue(isDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
     }
 
     var relations: Relations {
-        get { optionalFields.get { $0.relations.value } ?? Relations() }
+        get { optionalFields.readField { $0.relations.value } ?? Relations() }
         set {
             let isDefault = newValue == Relations()
-            optionalFields.set(isDefault: isDefault) { $0.relations.set(isDefault: isDefault) { $0 = newValue } }
+            optionalFields.updateValue(isDefault: isDefault) {
+                $0.relations.updateValue(isDefault: isDefault) { $0 = newValue }
+            }
         }
     }
 
     /// The extended fields, or nil if none is set.
-    var extendedFields: ExtendedFields? { optionalFields.get { $0.extendedFields.value } }
+    var extendedFields: ExtendedFields? { optionalFields.readField { $0.extendedFields.value } }
 
     mutating func updateExtendedFields(_ change: (inout ExtendedFields) -> Void) {
         var value = extendedFields ?? ExtendedFields()
         change(&value)
         let isDefault = value == ExtendedFields()
-        optionalFields.set(isDefault: isDefault) { $0.extendedFields.set(isDefault: isDefault) { $0 = value } }
+        optionalFields.updateValue(isDefault: isDefault) {
+            $0.extendedFields.updateValue(isDefault: isDefault) { $0 = value }
+        }
     }
 
     public init(
@@ -203,7 +207,7 @@ public struct TaskSpec: Hashable, Sendable {
             + (idempotency.map { $0.key.utf8.count + 32 } ?? 0) + (fairnessKey?.utf8.count ?? 0)
             + metadata.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count + 16 } + 24 * dependencies.parents.count
             + (workflow?.cost ?? 0) + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)
-            + (optionalFields.get { $0.relations.value?.cost } ?? 0) + unknownFields.count
+            + (optionalFields.readField { $0.relations.value?.cost } ?? 0) + unknownFields.count
             + (extendedFields.map { 160 + ($0.unique?.key.utf8.count ?? 0) } ?? 0)
     }
 }

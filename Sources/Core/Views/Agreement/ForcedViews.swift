@@ -72,7 +72,7 @@ struct ForcedJump {
 extension ViewPlanner {
     /// Returns whether the survivors must and may force a view: there are three or more voters, fewer than a majority
     /// are alive, and there is a local exit proof for every other voter.
-    public static func mayForce(after view: View, _ observed: Observations) -> Bool {
+    public static func mayForceView(after view: View, _ observed: Observations) -> Bool {
         guard view.voters.count > 2, !hasMajority(view, observed) else { return false }
         return view.voters.allSatisfy { voter in
             isVoterAlive(voter, observed)
@@ -82,17 +82,17 @@ extension ViewPlanner {
         }
     }
 
-    /// Plans the view that the survivors can agree on if `mayForce` is true. Ledgers without a living replica stay
+    /// Plans the view that the survivors can agree on if `mayForceView` is true. Ledgers without a living replica stay
     /// listed, because their disks may return.
     ///
     /// - Parameter salt: A random value, chosen separately by each process.
     public static func forcedView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
-        plan(after: view, observed, ForcedJump(salt: salt, isFinal: false))
+        planView(after: view, observed, forcing: ForcedJump(salt: salt, isFinal: false))
     }
 
     /// Plans the view with which a majority continues after other nodes forced view `number` without it.
-    public static func outbiddingView(_ number: UInt64, after view: View, _ observed: Observations) -> View? {
-        plan(after: view, observed, ForcedJump(above: number, after: view))
+    public static func viewOverridingForcedView(number: UInt64, after view: View, _ observed: Observations) -> View? {
+        planView(after: view, observed, forcing: ForcedJump(above: number, after: view))
     }
 
     /// Plans the view that an operator forces, which contains only the living members. Ledgers without a listed replica
@@ -100,7 +100,7 @@ extension ViewPlanner {
     ///
     /// - Returns: Nil if no member is alive.
     public static func recoveryView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
-        plan(after: view, markingMissingMembersGone(view, observed), ForcedJump(salt: salt, isFinal: true))
+        planView(after: view, markingMissingMembersGone(view, observed), forcing: ForcedJump(salt: salt, isFinal: true))
     }
 
     /// Returns the replicas whose log positions should be queried before a view is forced.

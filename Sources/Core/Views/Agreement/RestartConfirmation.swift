@@ -36,7 +36,7 @@ struct RestartConfirmation: Sendable {
     }
 
     /// Marks the process as confirmed. Returns false if it already was.
-    mutating func confirm() -> Bool {
+    mutating func markConfirmed() -> Bool {
         guard !isConfirmed else { return false }
         isConfirmed = true
         nextRequest = nil

@@ -127,7 +127,7 @@ public struct TieBreaker: Sendable {
             pendingQueries.removeAll()
             effects.append(.changed)
         case .installed(let view, let isVoter): install(view, isVoter: isVoter, at: now)
-        case .claim(let number, let marker): claimViewNumber(number, marker, into: &effects)
+        case .claim(let number, let marker): claimViewNumber(number, marker: marker, into: &effects)
         case .queryCompleted(let query, let name): handleQueryResult(query, name, at: now, into: &effects)
         case .tick: break
         }
@@ -166,23 +166,25 @@ public struct TieBreaker: Sendable {
         guard isConnected, isVoter, mayNeedMarker else { return }
         if spareMarker == nil, !isWriting, now >= writeAt {
             let marker = random.next() | 1 << 63
-            sendQuery(.write(marker: marker), marker, Self.written, Limits.tieMarkerTTL, into: &effects)
+            sendRegistryQuery(
+                for: .write(marker: marker), key: marker, name: Self.written, ttl: Limits.tieMarkerTTL, into: &effects)
         }
         if now >= checkAt, let marker = view?.tieMarker {
             checkAt = now + Limits.tieMarkerCheckInterval
-            sendQuery(.check(marker: marker), marker, Self.missing, Limits.tieMarkerTTL, into: &effects)
+            sendRegistryQuery(
+                for: .check(marker: marker), key: marker, name: Self.missing, ttl: Limits.tieMarkerTTL, into: &effects)
         }
     }
 
-    private mutating func sendQuery(
-        _ purpose: Purpose, _ key: UInt64, _ name: NodeName, _ ttl: Duration, into effects: inout [Effect]
+    private mutating func sendRegistryQuery(
+        for purpose: Purpose, key: UInt64, name: NodeName, ttl: Duration, into effects: inout [Effect]
     ) {
         lastQuery += 1
         pendingQueries[lastQuery] = purpose
         effects.append(.query(Query(id: lastQuery, key: key, name: name, ttl: ttl)))
     }
 
-    private mutating func claimViewNumber(_ number: UInt64, _ marker: UInt64, into effects: inout [Effect]) {
+    private mutating func claimViewNumber(_ number: UInt64, marker: UInt64, into effects: inout [Effect]) {
         guard isConnected, !isMarkerLost, view?.tieMarker == marker, view?.number == number &- 1 else { return }
         let isPending = pendingQueries.values.contains {
             switch $0 {
@@ -191,7 +193,9 @@ public struct TieBreaker: Sendable {
             }
         }
         if !isPending {
-            sendQuery(.claim(number: number, marker: marker), number, myself, Limits.claimTTL, into: &effects)
+            sendRegistryQuery(
+                for: .claim(number: number, marker: marker), key: number, name: myself, ttl: Limits.claimTTL,
+                into: &effects)
         }
     }
 
@@ -214,8 +218,9 @@ public struct TieBreaker: Sendable {
         case .claim(let number, let marker):
             guard let name else { return }
             guard name == myself else { return effects.append(.taken(number: number, by: name)) }
-            sendQuery(
-                .confirm(number: number, marker: marker), marker, Self.missing, Limits.tieMarkerTTL, into: &effects)
+            sendRegistryQuery(
+                for: .confirm(number: number, marker: marker), key: marker, name: Self.missing,
+                ttl: Limits.tieMarkerTTL, into: &effects)
         case .confirm(let number, let marker):
             handleMarkerCheck(marker, name, into: &effects)
             if name == Self.written { effects.append(.granted(number: number)) }

@@ -1,7 +1,7 @@
 import ApusPrimitives
 
 extension ViewAgreement {
-    mutating func foundCluster(_ cluster: ClusterID, _ settings: ClusterSettings) {
+    mutating func bootstrapCluster(_ cluster: ClusterID, settings: ClusterSettings) {
         guard record.view == nil else { return }
         let ledger = LedgerID(1)
         adoptDecidedView(
@@ -51,7 +51,7 @@ extension ViewAgreement {
         writes.markDirty()
         // Drops pending votes for the decided view. They are useless, and the record that they reflect may never be
         // written.
-        writes.dropVotes()
+        writes.dropDeferredVotes()
         attempt = nil
         desired = nil
         proposeAt = nil
@@ -70,18 +70,18 @@ extension ViewAgreement {
         effects.append(.install(view))
         let isNewest = record.view?.number == view.number
         if view.member(myself.id) != nil {
-            if confirmation.confirm() { effects.append(.confirmed) }
+            if confirmation.markConfirmed() { effects.append(.confirmed) }
             endColdStart(at: now, into: &effects)
             scheduleProposalIfNeeded(at: now)
         } else if isNewest, isMajority(confirmation.voters) {
-            confirmByMajority(at: now, into: &effects)
+            confirmRestartByMajority(at: now, into: &effects)
         }
     }
 
     func replyToViewRequest(_ message: ViewMessage, into effects: inout [Effect]) {
         let known = record.view?.number ?? 0
         let reply: ViewMessage
-        if let view = record.view, message.isRequestAbout(olderThan: view.number) {
+        if let view = record.view, message.isRequestFromNode(lackingView: view.number) {
             reply = makeMessage(.decided(view), about: view.number)
         } else {
             let requester = message.sender.id.generation
@@ -104,7 +104,7 @@ extension ViewAgreement {
 
     // MARK: Confirmation after a restart
 
-    mutating func requestConfirmation(at now: Instant, into effects: inout [Effect]) {
+    mutating func requestRestartConfirmation(at now: Instant, into effects: inout [Effect]) {
         guard !isConfirmed, let view = record.view else { return confirmation.scheduleRequest(at: nil) }
         confirmation.scheduleRequest(at: now + settings.confirmationInterval)
         // A restart interrupted a ballot whose view may have been chosen, so this voter must finish the decision.
@@ -138,13 +138,13 @@ extension ViewAgreement {
     private mutating func countConfirmation(from voter: StoreHolder, at now: Instant, into effects: inout [Effect]) {
         guard let view = record.view, view.voters.contains(voter), confirmation.addReport(from: voter) else { return }
         guard isMajority(confirmation.voters), installed?.number == view.number else { return }
-        confirmByMajority(at: now, into: &effects)
+        confirmRestartByMajority(at: now, into: &effects)
     }
 
     /// Confirms this process after a majority has reported no later view. If none of those voters was running, the
     /// whole cluster was down, and a cold start begins.
-    private mutating func confirmByMajority(at now: Instant, into effects: inout [Effect]) {
-        guard confirmation.confirm() else { return }
+    private mutating func confirmRestartByMajority(at now: Instant, into effects: inout [Effect]) {
+        guard confirmation.markConfirmed() else { return }
         effects.append(.confirmed)
         guard confirmation.beginColdStartIfNeeded(until: now + settings.coldStartTimeout) else {
             return scheduleProposalIfNeeded(at: now)
@@ -176,7 +176,7 @@ extension ViewAgreement {
 extension ViewMessage {
     /// Returns whether this message is a request from a node that does not have view `known` yet. A ballot for view n +
     /// 1 shows that the sender has view n.
-    fileprivate func isRequestAbout(olderThan known: UInt64) -> Bool {
+    fileprivate func isRequestFromNode(lackingView known: UInt64) -> Bool {
         switch body {
         case .prepare, .propose: number <= known
         case .wantView: number < known

@@ -81,7 +81,7 @@ extension ViewAgreement {
 
     /// Schedules claim requests while there is a view to decide and the other voter is unavailable, and cancels them
     /// otherwise.
-    mutating func updateClaimTimer(at now: Instant) {
+    mutating func updateTieBreakClaimTimer(at now: Instant) {
         guard let view = record.view, view.tieMarker != nil, claimed != view.number &+ 1, mayPropose, isEstablished,
             let other = otherVoter, !peers.isPresumedAlive(other)
         else {
@@ -91,7 +91,7 @@ extension ViewAgreement {
         if claimAt == nil { claimAt = now }
     }
 
-    mutating func requestClaim(at now: Instant, into effects: inout [Effect]) {
+    mutating func requestTieBreakClaim(at now: Instant, into effects: inout [Effect]) {
         guard let view = record.view, let marker = view.tieMarker else { return }
         claimAt = now + settings.claimInterval
         effects.append(.claim(number: view.number &+ 1, marker: marker))

@@ -217,7 +217,7 @@ public struct ViewAgreement: Sendable {
 
     public mutating func handle(_ event: Event, at now: Instant, into effects: inout [Effect]) {
         switch event {
-        case .found(let cluster, let settings): foundCluster(cluster, settings)
+        case .found(let cluster, let settings): bootstrapCluster(cluster, settings: settings)
         case .received(let message): receive(message, at: now, into: &effects)
         case .persisted(let ticket): writes.markDurable(upTo: ticket)
         case .viewNumberSeen(let number, let name, let address):
@@ -228,10 +228,10 @@ public struct ViewAgreement: Sendable {
         case .force(let view): forceView(view, at: now, into: &effects)
         case .tick: break
         }
-        updateClaimTimer(at: now)
-        runDurableActions(at: now, into: &effects)
+        updateTieBreakClaimTimer(at: now)
+        runActionsWhoseRecordIsDurable(at: now, into: &effects)
         performDueActions(at: now, into: &effects)
-        runDurableActions(at: now, into: &effects)
+        runActionsWhoseRecordIsDurable(at: now, into: &effects)
         if let ticket = writes.beginWriteIfDirty() { effects.append(.persist(record, ticket: ticket)) }
         if InvariantChecks.isEnabled { checkInvariants() }
     }
@@ -255,9 +255,9 @@ public struct ViewAgreement: Sendable {
 
     /// Runs the actions whose deadlines have passed.
     private mutating func performDueActions(at now: Instant, into effects: inout [Effect]) {
-        if let due = confirmation.nextRequest, now >= due { requestConfirmation(at: now, into: &effects) }
+        if let due = confirmation.nextRequest, now >= due { requestRestartConfirmation(at: now, into: &effects) }
         if let coldStartUntil, now >= coldStartUntil { endColdStart(at: now, into: &effects) }
-        if let claimAt, now >= claimAt { requestClaim(at: now, into: &effects) }
+        if let claimAt, now >= claimAt { requestTieBreakClaim(at: now, into: &effects) }
         if let attempt, now >= attempt.deadline { abandonBallot(at: now) }
         if let proposeAt, now >= proposeAt { beginBallot(at: now, into: &effects) }
     }
@@ -353,7 +353,7 @@ extension ViewAgreement {
         peers[name]?.address ?? record.view?.member(name)?.profile.peer
     }
 
-    private mutating func runDurableActions(at now: Instant, into effects: inout [Effect]) {
+    private mutating func runActionsWhoseRecordIsDurable(at now: Instant, into effects: inout [Effect]) {
         while let action = writes.takeDurableAction() {
             switch action {
             case .send(let message, let name, let address): effects.append(.send(message, to: name, address: address))

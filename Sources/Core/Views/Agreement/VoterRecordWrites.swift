@@ -49,7 +49,7 @@ struct VoterRecordWrites: Sendable {
     }
 
     /// Drops the waiting votes, and keeps the views that wait to be installed.
-    mutating func dropVotes() {
+    mutating func dropDeferredVotes() {
         deferred.removeAll { if case .install = $0.action { false } else { true } }
     }
 }

@@ -33,13 +33,14 @@ public enum PermitPolicy {
         guard request.view == view.number else { return .outdated(newest: view.number) }
         guard view.member(request.requester) != nil else { return .withheld }
         guard let accepted = record.accepted?.view else { return .granted }
-        return accepted.voters != view.voters || accepted.deposes(request.requester, after: view) ? .withheld : .granted
+        return accepted.voters != view.voters || accepted.revokesStartRights(of: request.requester, after: view)
+            ? .withheld : .granted
     }
 }
 
 extension View {
     /// Returns whether this view stops `process` from starting tasks that it could start in `previous`.
-    func deposes(_ process: NodeID, after previous: View) -> Bool {
+    func revokesStartRights(of process: NodeID, after previous: View) -> Bool {
         guard let member = previous.member(process), self.member(process) != nil else { return true }
         return previous.ledgers.contains { ledger in
             guard ledger.primary == member.replica else { return false }

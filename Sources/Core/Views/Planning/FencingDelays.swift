@@ -74,8 +74,8 @@ public struct FencingDelays: Sendable {
         view = next
         if next.number > previous.number &+ 1 { unknownHoldersUntil = until }
 
-        let before = Self.members(of: previous)
-        let after = Self.members(of: next)
+        let before = Self.membersByName(in: previous)
+        let after = Self.membersByName(in: next)
         func delayEnd(for member: Member) -> Instant {
             if next.exits.contains(member.id) || isStopped(member.id) { return now }
             guard let successor = after[member.id.name] else { return until }
@@ -111,7 +111,7 @@ public struct FencingDelays: Sendable {
         }
     }
 
-    private static func members(of view: View) -> [NodeName: Member] {
+    private static func membersByName(in view: View) -> [NodeName: Member] {
         Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
     }
 

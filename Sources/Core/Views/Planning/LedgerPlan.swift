@@ -100,14 +100,16 @@ struct LedgerPlan {
     }
 
     private mutating func planFailover(_ ledger: LedgerAssignment, _ candidates: [StoreHolder]) {
-        func rank(_ replica: StoreHolder) -> (Term, UInt64, Int) {
+        func failoverRank(of replica: StoreHolder) -> (Term, UInt64, Int) {
             let position = observed.positions.filter { $0.ledger == ledger.id && $0.replica == replica }
                 .max { ($0.term, $0.sequence) < ($1.term, $1.sequence) }
             return (position?.term ?? Term(0), position?.sequence ?? 0, -(owned[replica.name] ?? 0))
         }
         // The candidates are sorted by name, so a tie goes to the first name.
         guard var primary = candidates.first else { return keepUnavailableOrMarkLost(ledger) }
-        for candidate in candidates.dropFirst() where rank(candidate) > rank(primary) { primary = candidate }
+        for candidate in candidates.dropFirst() where failoverRank(of: candidate) > failoverRank(of: primary) {
+            primary = candidate
+        }
 
         owned[primary.name, default: 0] += 1
         var next = ledger
@@ -153,7 +155,7 @@ struct LedgerPlan {
 
     /// Returns how many new members should wait to take over the ledger of a departed founder, instead of getting a new
     /// ledger.
-    private func successionCount(of draft: View) -> Int {
+    private func waitingSuccessorCount(in draft: View) -> Int {
         guard observed.successions != .unsupported, forcing == nil else { return 0 }
         let abandoned = draft.ledgers.count {
             draft.isAvailableForSuccession($0) && situation.isAlive($0.primary) && !isDrained($0)
@@ -162,7 +164,9 @@ struct LedgerPlan {
     }
 
     private func isDrained(_ ledger: LedgerAssignment) -> Bool {
-        observed.drainedLedgers.contains { isCurrent($0.ledger, $0.view, $0.term, ledger) }
+        observed.drainedLedgers.contains {
+            isCurrentEvidence(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
+        }
     }
 
     private func nextTerm(_ term: Term) -> Term {
@@ -189,10 +193,13 @@ struct LedgerPlan {
     private mutating func withBackupsRevised(_ ledger: LedgerAssignment) -> LedgerAssignment {
         var next = ledger
         next.backups.removeAll { situation.isAbsent($0) || isUnreachable($0, of: ledger) }
-        let failed = observed.failedPromotions.filter { isCurrent($0.ledger, $0.view, $0.term, ledger) }
+        let failed = observed.failedPromotions.filter {
+            isCurrentEvidence(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
+        }
         if !failed.isEmpty { requiresNewView = true }
         let requests = observed.promotions.filter {
-            isCurrent($0.ledger, $0.view, $0.term, ledger) && !failed.contains($0)
+            isCurrentEvidence(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
+                && !failed.contains($0)
         }
         for learner in requests.map(\.learner).sorted() where !next.replicas.contains(learner) {
             let isFree = !next.replicas.contains { $0.name == learner.name } && next.replicas.count < Limits.replicas
@@ -208,13 +215,16 @@ struct LedgerPlan {
         return next
     }
 
-    private func isCurrent(_ id: LedgerID, _ number: UInt64, _ term: Term, _ ledger: LedgerAssignment) -> Bool {
+    private func isCurrentEvidence(
+        ledgerID id: LedgerID, viewNumber number: UInt64, term: Term, for ledger: LedgerAssignment
+    ) -> Bool {
         id == ledger.id && number == view.number && term == ledger.term
     }
 
     private func isUnreachable(_ backup: StoreHolder, of ledger: LedgerAssignment) -> Bool {
         observed.unreachableBackups.contains {
-            isCurrent($0.ledger, $0.view, $0.term, ledger) && $0.backup == backup
+            isCurrentEvidence(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
+                && $0.backup == backup
         }
     }
 
@@ -233,7 +243,7 @@ struct LedgerPlan {
         var draft = view
         draft.members = situation.members
         draft.ledgers = ledgers
-        var successions = successionCount(of: draft)
+        var successions = waitingSuccessorCount(in: draft)
         for member in situation.members where situation.isAlive(member.replica) && !founders.contains(member.replica) {
             guard !situation.isDraining(member.id.name), ledgers.count < Limits.ledgers, nextLedger.rawValue < .max
             else {
@@ -287,7 +297,9 @@ struct LedgerPlan {
                 continue
             }
             ledgers.remove(at: index)
-            let report = observed.drainedLedgers.last { isCurrent($0.ledger, $0.view, $0.term, ledger) }
+            let report = observed.drainedLedgers.last {
+                isCurrentEvidence(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
+            }
             if let report { retired.add(report.counts) }
         }
     }

@@ -22,11 +22,11 @@ public import ApusPrimitives
 /// `ForcedViews.swift`.
 public enum ViewPlanner {
     /// Returns the next view, or nil if no change is needed.
-    public static func next(after view: View, _ observed: Observations) -> View? {
-        plan(after: view, observed, nil)
+    public static func nextView(after view: View, _ observed: Observations) -> View? {
+        planView(after: view, observed, forcing: nil)
     }
 
-    static func plan(after view: View, _ observed: Observations, _ forcing: ForcedJump?) -> View? {
+    static func planView(after view: View, _ observed: Observations, forcing: ForcedJump?) -> View? {
         let situation = PlannedMembers(view, observed)
         var next = view
         next.number = view.number &+ (forcing?.jump ?? 1)

@@ -16,14 +16,14 @@ import ApusPrimitives
 enum VoterPlan {
     static func voters(after view: View, _ situation: PlannedMembers) -> [StoreHolder] {
         let present = Set(view.voters.map(\.name))
-        func candidates(_ isEligible: (NodeName) -> Bool) -> [Member] {
+        func voterCandidates(where isEligible: (NodeName) -> Bool) -> [Member] {
             let eligible = situation.members.filter { isEligible($0.id.name) }
             let voters = eligible.filter { present.contains($0.id.name) }
             return voters.filter { situation.isAlive($0.id.name) } + voters.filter { !situation.isAlive($0.id.name) }
                 + eligible.filter { !present.contains($0.id.name) && situation.isAliveAndLinked($0.id.name) }
         }
-        var chosen = candidates { !situation.isDraining($0) }
-        if chosen.isEmpty { chosen = candidates { _ in true } }
+        var chosen = voterCandidates { !situation.isDraining($0) }
+        if chosen.isEmpty { chosen = voterCandidates { _ in true } }
         return chosen.prefix(voterCount(among: chosen.count)).map(\.voter).sorted()
     }
 

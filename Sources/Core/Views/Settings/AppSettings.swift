@@ -109,9 +109,9 @@ extension ClusterSettings {
     /// Replaces an app's declaration, and applies its queues and schedules.
     ///
     /// - Parameter view: The number of the view that is being planned.
-    mutating func set(_ declaration: AppDeclaration, in view: UInt64) throws(SettingsRejection) {
+    mutating func declareApp(_ declaration: AppDeclaration, inView view: UInt64) throws(SettingsRejection) {
         let old = app(declaration.name) ?? AppSettings(name: declaration.name)
-        try setQueues(from: old.queues, to: declaration.queues)
+        try applyQueueDeclarationChange(from: old.queues, to: declaration.queues)
         var schedules: [AppSettings.Schedule] = []
         for schedule in declaration.schedules {
             let known = old.schedules.first { $0.name == schedule.name }?.version ?? 0
@@ -120,7 +120,7 @@ extension ClusterSettings {
                 schedules.append(AppSettings.Schedule(name: schedule.name, version: known))
                 continue
             }
-            try set(schedule, in: view)
+            try setSchedule(schedule, inView: view)
             schedules.append(
                 AppSettings.Schedule(name: schedule.name, version: self.schedule(schedule.name)?.version ?? view))
         }
@@ -138,7 +138,7 @@ extension ClusterSettings {
     /// Removes an app with its schedules, and resets the queue settings that still have the app's values.
     mutating func removeApp(_ name: String) throws(SettingsRejection) {
         guard let app = app(name) else { return }
-        try setQueues(from: app.queues, to: [])
+        try applyQueueDeclarationChange(from: app.queues, to: [])
         removeSchedules(app.schedules)
         apps.removeAll { $0.name == name }
     }
@@ -150,7 +150,7 @@ extension ClusterSettings {
 
     /// Applies the difference between two queue declarations. A setting belongs to the app only while it has the value
     /// that the app declared.
-    private mutating func setQueues(
+    private mutating func applyQueueDeclarationChange(
         from old: [AppSettings.Queue], to new: [AppSettings.Queue]
     ) throws(SettingsRejection) {
         for name in Set(old.map(\.name) + new.map(\.name)).sorted() {
@@ -159,7 +159,7 @@ extension ClusterSettings {
             var queue = queue(name)
             for field in before where queue.matches(field) { queue.set(field.reset) }
             for field in after where queue.matches(field.reset) { queue.set(field) }
-            try set(queue)
+            try setQueueSettings(queue)
         }
     }
 

@@ -57,7 +57,7 @@ public struct ClusterSettings: Hashable, Sendable {
         return low
     }
 
-    mutating func set(_ queue: QueueSettings) throws(SettingsRejection) {
+    mutating func setQueueSettings(_ queue: QueueSettings) throws(SettingsRejection) {
         let index = queueInsertionIndex(of: queue.name)
         let isKnown = index < queues.count && queues[index].name == queue.name
         if queue == QueueSettings(name: queue.name) {

@@ -112,7 +112,7 @@ extension ClusterSettings {
     /// Creates or replaces a schedule. An unchanged schedule keeps its version.
     ///
     /// - Parameter view: The number of the view that is being planned.
-    mutating func set(_ schedule: ScheduleSettings, in view: UInt64) throws(SettingsRejection) {
+    mutating func setSchedule(_ schedule: ScheduleSettings, inView view: UInt64) throws(SettingsRejection) {
         let position = schedulePosition(of: schedule.name)
         var schedule = schedule
         if position.isKnown {

@@ -106,17 +106,17 @@ extension ClusterSettings {
         case .queue(let name, let fields):
             var queue = queue(name)
             for field in fields { queue.set(field) }
-            try next.set(queue)
-        case .subscribe(let subscription): try next.set(subscription)
+            try next.setQueueSettings(queue)
+        case .subscribe(let subscription): try next.setSubscription(subscription)
         case .unsubscribe(let name):
             next.subscriptions.removeAll { $0.name == name }
-        case .schedule(let schedule): try next.set(schedule, in: view)
+        case .schedule(let schedule): try next.setSchedule(schedule, inView: view)
         case .deleteSchedule(let name): try next.removeSchedule(name)
         case .type(let name, let fields):
-            var type = type(name)
+            var type = typeSettings(named: name)
             for field in fields { type.set(field) }
-            try next.set(type)
-        case .app(let declaration): try next.set(declaration, in: view)
+            try next.setTypeSettings(type)
+        case .app(let declaration): try next.declareApp(declaration, inView: view)
         case .deleteApp(let name): try next.removeApp(name)
         case .addToken(let token): try next.add(token)
         case .revokeToken(let name): next.tokens.removeAll { $0.name == name }

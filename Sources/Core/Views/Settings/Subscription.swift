@@ -32,7 +32,7 @@ extension ClusterSettings {
         subscriptions.filter { $0.pattern.matches(topic) }
     }
 
-    mutating func set(_ subscription: Subscription) throws(SettingsRejection) {
+    mutating func setSubscription(_ subscription: Subscription) throws(SettingsRejection) {
         subscriptions.removeAll { $0.name == subscription.name }
         let index = subscriptions.firstIndex { $0.name > subscription.name } ?? subscriptions.endIndex
         subscriptions.insert(subscription, at: index)

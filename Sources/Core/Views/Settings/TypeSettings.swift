@@ -59,9 +59,11 @@ extension TypeSettings {
 
 extension ClusterSettings {
     /// Returns a task type's settings, or the defaults if the type has none.
-    public func type(_ name: String) -> TypeSettings { types.first { $0.name == name } ?? TypeSettings(name: name) }
+    public func typeSettings(named name: String) -> TypeSettings {
+        types.first { $0.name == name } ?? TypeSettings(name: name)
+    }
 
-    mutating func set(_ type: TypeSettings) throws(SettingsRejection) {
+    mutating func setTypeSettings(_ type: TypeSettings) throws(SettingsRejection) {
         types.removeAll { $0.name == type.name }
         guard type != TypeSettings(name: type.name) else { return }
         types.insert(type, at: types.firstIndex { $0.name > type.name } ?? types.endIndex)

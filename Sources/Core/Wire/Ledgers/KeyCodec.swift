@@ -147,14 +147,14 @@ extension ByteReader {
                 holders: try readNodeNames(upTo: Limits.replicas, "holders"))
         case 2: .notHome
         case 3: .moving
-        case 4: Self.fullReply(try readVarint32("seconds"))
+        case 4: Self.capacityRejection(decoding: try readVarint32("seconds"))
         case 5: .diskFull(directory: try readString(upTo: Limits.directoryPathBytes, "data directory"))
         case 6: .unavailable
         default: throw .invalid("reply about keys")
         }
     }
 
-    private static func fullReply(_ value: UInt32) -> KeyedReply {
+    private static func capacityRejection(decoding value: UInt32) -> KeyedReply {
         UInt64(value >> 16) == ByteWriter.keysFullCause
             ? .keysFull(retryAfter: value & 0xFFFF) : .full(retryAfter: value & 0xFFFF)
     }

@@ -21,7 +21,7 @@ public struct ListReply: LedgerCoveringReply, Hashable {
 
     /// This reply, truncated to fit in one message. If tasks were removed, `stoppedAt` is the last remaining task.
     public var truncatedToFit: ListReply {
-        let part = tasks.firstPart(within: .list, cost: \.cost)
+        let part = tasks.longestPrefix(within: .list, cost: \.cost)
         guard part.count < tasks.count else { return self }
         return ListReply(
             tasks: Array(part), stoppedAt: part.last?.id, covered: covered, reasons: Array(reasons.prefix(part.count)))

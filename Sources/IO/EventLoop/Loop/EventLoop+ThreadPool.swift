@@ -25,7 +25,7 @@ extension EventLoop {
 
     /// Resolves a host name or numeric address to IP addresses, in order of preference. A lookup can take many seconds,
     /// so it runs on libuv's thread pool. Must be called on the loop. `completion` is called as in `offload`.
-    public func resolve(
+    public func resolveHost(
         _ host: String, completion: @escaping @Sendable (Result<[String], SystemError>) -> Void
     ) {
         assertCurrent()

@@ -224,7 +224,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     }
 
     private func runPhase(_ phase: TurnPhase) {
-        for job in turnEnd.take(phase) {
+        for job in turnEnd.takeJobs(of: phase) {
             checkForPause()
             job()
         }

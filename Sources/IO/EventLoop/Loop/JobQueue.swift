@@ -102,7 +102,7 @@ final class JobQueue: @unchecked Sendable {
     /// Runs up to `batchSize` jobs while `shouldContinue` returns true, and returns whether jobs remain.
     /// `shouldContinue` is called before each job, but the first job always runs. Must be called on the loop.
     func drain(_ shouldContinue: () -> Bool = { true }) -> Bool {
-        collectInbox()
+        moveInboxToLocalQueue()
         var budget = Self.batchSize
         while budget > 0, head < local.count, shouldContinue() || budget == Self.batchSize {
             let job = local[head]
@@ -121,7 +121,7 @@ final class JobQueue: @unchecked Sendable {
         return head < local.count
     }
 
-    private func collectInbox() {
+    private func moveInboxToLocalQueue() {
         shared.withLock { shared in
             guard !shared.inbox.isEmpty else { return }
             if local.isEmpty {

@@ -30,10 +30,10 @@ public struct TurnEnd: Sendable {
         jobs[phase.rawValue].append(job)
     }
 
-    public mutating func take(_ phase: TurnPhase) -> [@Sendable () -> Void] {
+    public mutating func takeJobs(of phase: TurnPhase) -> [@Sendable () -> Void] {
         exchange(&jobs[phase.rawValue], with: [])
     }
 
     /// Removes and returns the jobs of all phases, in order. Used when the loop shuts down.
-    public mutating func takeAll() -> [@Sendable () -> Void] { TurnPhase.allCases.flatMap { take($0) } }
+    public mutating func takeAll() -> [@Sendable () -> Void] { TurnPhase.allCases.flatMap { takeJobs(of: $0) } }
 }

@@ -13,7 +13,9 @@ public enum SystemCertificates {
 
     /// Returns the bundle to use if a library's built-in bundle is missing. Returns nil if the built-in bundle exists
     /// or no other is found.
-    public static func bundle(replacing builtIn: String, among candidates: [String] = knownBundles) -> String? {
+    public static func fallbackBundlePath(replacing builtIn: String, among candidates: [String] = knownBundles)
+        -> String?
+    {
         access(builtIn, R_OK) == 0 ? nil : candidates.first { access($0, R_OK) == 0 }
     }
 }

@@ -20,17 +20,17 @@ public struct SystemError: Error, Hashable, Sendable, CustomStringConvertible {
     public var isConnectionRefused: Bool { code == ECONNREFUSED }
 
     /// The symbolic name of the error code, such as `EADDRINUSE`.
-    public var name: String { Self.text(of: code, using: uv_err_name_r) }
+    public var name: String { Self.errorText(forCode: code, using: uv_err_name_r) }
 
     public var description: String {
-        let reason = Self.text(of: code, using: uv_strerror_r)
+        let reason = Self.errorText(forCode: code, using: uv_strerror_r)
         let hint = advice.isEmpty && code == EMFILE ? OpenFileLimit.advice : advice
         return "\(operation): \(reason) (\(name))" + (hint.isEmpty ? "" : "; \(hint)")
     }
 
     /// Formats an error code with one of libuv's `_r` functions. The other variants leak memory for unknown codes.
-    private static func text(
-        of code: Int32, using function: (Int32, UnsafeMutablePointer<CChar>?, Int) -> UnsafeMutablePointer<CChar>?
+    private static func errorText(
+        forCode code: Int32, using function: (Int32, UnsafeMutablePointer<CChar>?, Int) -> UnsafeMutablePointer<CChar>?
     ) -> String {
         withUnsafeTemporaryAllocation(of: CChar.self, capacity: 128) { buffer in
             buffer.initialize(repeating: 0)

@@ -33,7 +33,7 @@ struct ClockCorrections: Hashable, Sendable {
                 corrections = []
                 return
             }
-            add(numbers[2], from: JournalPosition(segment: segment, offset: offset))
+            addCorrection(microseconds: numbers[2], from: JournalPosition(segment: segment, offset: offset))
         }
     }
 
@@ -44,7 +44,7 @@ struct ClockCorrections: Hashable, Sendable {
     var isEmpty: Bool { corrections.isEmpty }
 
     /// Records that the timestamps of groups from `position` on are `microseconds` behind the correct time.
-    mutating func add(_ microseconds: Int64, from position: JournalPosition) {
+    mutating func addCorrection(microseconds: Int64, from position: JournalPosition) {
         corrections.removeAll { $0.from >= position }
         guard microseconds != corrections.last?.microseconds ?? 0 else { return }
         corrections.append(Correction(from: position, microseconds: microseconds))
@@ -81,7 +81,7 @@ struct JournalClock {
     ///
     /// Shortly after startup, this clock is assumed to be the wrong one. Later, the wall clock may be wrong instead, so
     /// an offset is recorded only after it has persisted for `confirmationPeriod`.
-    mutating func offsetToRecord(from wall: UInt64, at boottime: Instant) -> Int64? {
+    mutating func unrecordedOffset(fromWallClock wall: UInt64, at boottime: Instant) -> Int64? {
         let difference = Int64(clamping: wall).subtractingReportingOverflow(Int64(clamping: microseconds(at: boottime)))
         guard !difference.overflow, case let new = difference.partialValue,
             (new - recordedOffset).magnitude > UInt64(ClockCorrections.tolerance.nanoseconds / 1000)

@@ -30,12 +30,12 @@ extension DiskVolume {
         // segments belong to another store or lack their start, so they are rejected and never mistaken for a complete
         // journal.
         let moved = others.filter(existing.contains)
-        try move(moved, to: quarantine)
-        try move(segments, to: quarantine)
+        try moveFiles(moved, toQuarantine: quarantine)
+        try moveFiles(segments, toQuarantine: quarantine)
         return (quarantine, moved + segments)
     }
 
-    private func move(_ names: [String], to quarantine: String) throws(SystemError) {
+    private func moveFiles(_ names: [String], toQuarantine quarantine: String) throws(SystemError) {
         for name in names {
             try DurableFile.checkedSystemCall("move \(directory)/\(name) to \(quarantine)") {
                 rename(directory + "/" + name, directory + "/" + quarantine + "/" + name)

@@ -6,7 +6,7 @@ extension JournalInspection {
     /// Returns a human-readable report: a table of the segments, and how recovery would treat them.
     ///
     /// - Parameter unreadable: Descriptions of the contents that a starting node could not decode.
-    public func text(unreadable: [String] = []) -> String {
+    public func reportText(unreadableFiles: [String] = []) -> String {
         guard !segments.isEmpty else { return "No journal found. The node will create an empty one when it starts.\n" }
         var lines: [String] = []
         if let owner { lines += ["Journal of \(owner.name), store \(owner.store)", ""] }
@@ -29,9 +29,9 @@ extension JournalInspection {
             lines.append("The node will discard an incomplete write when it starts: \(tornTail)")
         } else {
             lines.append(
-                unreadable.isEmpty ? "Intact: the node can start from this journal" : "All checksums are valid")
+                unreadableFiles.isEmpty ? "Intact: the node can start from this journal" : "All checksums are valid")
         }
-        lines += unreadable
+        lines += unreadableFiles
         return lines.joined(separator: "\n") + "\n"
     }
 

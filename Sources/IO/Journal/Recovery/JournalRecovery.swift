@@ -221,7 +221,8 @@ extension Journal {
         // Groups that this process writes need no clock correction yet.
         let known = clockCorrections
         var clockCorrections = clockCorrections
-        clockCorrections.add(0, from: end ?? JournalPosition(segment: 1, offset: SegmentHeader.bytes))
+        clockCorrections.addCorrection(
+            microseconds: 0, from: end ?? JournalPosition(segment: 1, offset: SegmentHeader.bytes))
         clockCorrections.removeCorrections(before: JournalPosition(segment: content.first?.number ?? 1, offset: 0))
         if clockCorrections != known { try volume.replaceBlocking(ClockCorrections.file, with: clockCorrections.bytes) }
         let segments = content + (prepared.map { [.init(number: $0, bytes: SegmentHeader.bytes)] } ?? [])

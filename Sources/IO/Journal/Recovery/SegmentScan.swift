@@ -58,7 +58,7 @@ struct SegmentScan {
             }
             guard end < bytes else { return }
             isPadded = end > SegmentHeader.bytes && file[end...].allSatisfy { $0 == 0 }
-            scanPastFlaw(file, location)
+            scanForHeadersAfterDamage(in: file, location)
         }
     }
 
@@ -107,7 +107,7 @@ struct SegmentScan {
     }
 
     /// Searches the rest of the file for group headers. Their watermarks are valid even if their bodies are damaged.
-    private mutating func scanPastFlaw(_ file: UnsafeRawBufferPointer, _ location: GroupCodec.Location) {
+    private mutating func scanForHeadersAfterDamage(in file: UnsafeRawBufferPointer, _ location: GroupCodec.Location) {
         var position = end + 1
         while let candidate = GroupCodec.nextMagicOffset(file, from: position) {
             position = candidate

@@ -45,7 +45,7 @@ final class DirectoryFiles: @unchecked Sendable {
 
     /// Returns the sorted names of the regular files. Omits the temporary files that reserve space for a file's next
     /// version.
-    func list() throws(SystemError) -> [String] {
+    func listFileNames() throws(SystemError) -> [String] {
         guard let stream = opendir(directory) else {
             let code = errno
             throw SystemError(operation: "list \(directory)", code: code)

@@ -47,7 +47,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     /// Throws if the disk currently has no space for a file of `byteCount` bytes.
     public func checkFreeSpace(_ byteCount: Int) throws(SystemError) { try files.checkFreeSpace(byteCount) }
 
-    public func list() throws(SystemError) -> [String] { try files.list() }
+    public func list() throws(SystemError) -> [String] { try files.listFileNames() }
 
     public func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
         try files.read(name, upTo: limit)

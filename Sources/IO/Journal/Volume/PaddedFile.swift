@@ -65,7 +65,8 @@ final class PaddedFile: @unchecked Sendable {
         var remaining = bytes[...]
         while !remaining.isEmpty {
             let part = remaining.prefix(buffer.count - lastBlockBytes)
-            let blocks = stageBlocks(part, atLeast: addsPadding ? min(buffer.count, limit - lastBlockOffset) : 0)
+            let blocks = copyIntoPaddedBlocks(
+                part, atLeast: addsPadding ? min(buffer.count, limit - lastBlockOffset) : 0)
             var written = 0
             while written < blocks.count {
                 let count = calls.writeAt(
@@ -85,7 +86,7 @@ final class PaddedFile: @unchecked Sendable {
     /// - Returns: False if the write was not started.
     func append(_ bytes: [UInt8], by ring: WriteRing, completion: @escaping (SystemError?) -> Void) -> Bool {
         guard fitsInPadding(bytes) else { return false }
-        let blocks = stageBlocks(bytes[...], atLeast: 0)
+        let blocks = copyIntoPaddedBlocks(bytes[...], atLeast: 0)
         return ring.write(blocks, to: descriptor, at: lastBlockOffset) { [self, count = bytes.count] result in
             guard result == blocks.count else { return completion(writeError(result < 0 ? Int32(-result) : EIO)) }
             advanceEnd(by: count)
@@ -97,7 +98,7 @@ final class PaddedFile: @unchecked Sendable {
     private func fitsInPadding(_ bytes: [UInt8]) -> Bool { end + bytes.count <= length }
 
     /// Copies `bytes` into the buffer and returns whole, zero-padded blocks, starting with the file's last block.
-    private func stageBlocks(_ bytes: ArraySlice<UInt8>, atLeast least: Int) -> UnsafeRawBufferPointer {
+    private func copyIntoPaddedBlocks(_ bytes: ArraySlice<UInt8>, atLeast least: Int) -> UnsafeRawBufferPointer {
         let used = lastBlockBytes + bytes.count
         let count = (max(used, least) + Self.blockBytes - 1) / Self.blockBytes * Self.blockBytes
         bytes.withUnsafeBytes {

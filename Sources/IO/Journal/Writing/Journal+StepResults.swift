@@ -24,7 +24,7 @@ extension Journal {
         case .discard: disk.isNextDirty = false
         case .prepare(let number):
             disk.prepared = number
-            updateShortage { $0.blocksNextSegment = false }
+            updateDiskShortage { $0.blocksNextSegment = false }
         case .write(let isSynced): handleGroupWritten(isSynced: isSynced, duration: duration)
         case .sync: recordSync(duration)
         }
@@ -50,7 +50,7 @@ extension Journal {
             scheduleSync()
         }
         if group.kind == .snapshotEnd { handleSnapshotEndDurable(group.snapshot) }
-        updateShortage { $0.blocksNextGroup = false }
+        updateDiskShortage { $0.blocksNextGroup = false }
         for completion in group.completions { completion(true) }
     }
 
@@ -86,18 +86,18 @@ extension Journal {
             guard isOutOfSpace || alreadyExists else { return fail(error) }
             disk.isNextDirty = failure.index > 0 || alreadyExists
             scheduleRetry(.reserve)
-            if isOutOfSpace { updateShortage(error) { $0.blocksNextSegment = true } }
+            if isOutOfSpace { updateDiskShortage(error: error) { $0.blocksNextSegment = true } }
         case .write:
             guard isRecoverable else { return fail(error) }
             isFirstFinalized = false
             disk.needsTruncation = true
-            updateShortage(error) { $0.blocksNextGroup = true }
+            updateDiskShortage(error: error) { $0.blocksNextGroup = true }
         case .sync: return fail(error)
         }
         if isOutOfSpace { counters.outOfSpaceErrors += 1 }
     }
 
-    private func updateShortage(_ error: SystemError? = nil, _ change: (inout Shortage) -> Void) {
+    private func updateDiskShortage(error: SystemError? = nil, _ change: (inout Shortage) -> Void) {
         let before = shortage.isFull
         change(&shortage)
         guard shortage.isFull != before else { return }

@@ -52,7 +52,7 @@ extension Journal {
                 guard disk.prepared != nil else { return nil }
                 if disk.isUnsynced { return .sync }
                 if disk.isPadded { return .truncate }
-                disk.rotate()
+                disk.activatePreparedSegment()
             }
             return .write(syncing: requiresSync(group))
         }
@@ -118,7 +118,7 @@ extension Journal {
         case .write(let isSynced):
             isFirstFinalized = true
             queue[0].finalize(
-                durable: disk.durable, writtenAt: timestamp(before: scheduler.now - queue[0].begunAt),
+                durable: disk.durable, writtenAt: groupTimestamp(forAge: scheduler.now - queue[0].begunAt),
                 store: disk.owner.store, at: disk.end)
             let name = disk.activeSegmentName
             guard isSynced else { return [.append(name, queue[0].bytes)] }

@@ -55,7 +55,7 @@ struct DiskState {
     }
 
     /// Makes the prepared segment the active one.
-    mutating func rotate() {
+    mutating func activatePreparedSegment() {
         guard let next = prepared else { preconditionFailure("A segment must be prepared before it is used.") }
         precondition(
             !isUnsynced && !needsTruncation, "A segment must be synced and complete before the next one starts.")

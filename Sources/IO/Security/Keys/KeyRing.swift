@@ -75,11 +75,11 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     }
 
     /// Returns whether a setting contains literal keys instead of a file path.
-    public static func containsKey(_ setting: String) -> Bool { setting.contains(/apuskey_[A-Za-z0-9_-]{16}/) }
+    public static func containsLiteralKeys(setting: String) -> Bool { setting.contains(/apuskey_[A-Za-z0-9_-]{16}/) }
 
     /// Loads the keys from `setting`, which is either a file path or literal keys.
     public static func read(setting: String) throws(Invalid) -> KeyRing {
-        if containsKey(setting) { return try KeyRing(text: setting) }
+        if containsLiteralKeys(setting: setting) { return try KeyRing(text: setting) }
         let content: [UInt8]
         do {
             content = try SettingFile.read(at: setting)

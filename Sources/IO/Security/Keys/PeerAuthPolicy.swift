@@ -155,15 +155,15 @@ public final class PeerAuthPolicy {
         if bytes.starts(with: Self.noticeMagic) {
             let ids = Array(bytes.dropFirst(Self.noticeMagic.count).prefix(4 * KeyRing.capacity))
             let offeredKeys = (0..<ids.count / 4).map { KeyID(ids[4 * $0..<4 * $0 + 4]) }
-            return reject(address, peerKeys: offeredKeys, maxNoticeBytes: 0, at: now)
+            return rejectDatagram(from: address, peerKeys: offeredKeys, maxNoticeBytes: 0, at: now)
         }
         guard let id = DatagramCipher.keyID(of: bytes) else {
             return acceptsPlain
-                ? accept(bytes, as: nil, from: address, at: now)
-                : reject(address, peerKeys: [], maxNoticeBytes: bytes.count, at: now)
+                ? acceptDatagram(bytes, keyID: nil, from: address, at: now)
+                : rejectDatagram(from: address, peerKeys: [], maxNoticeBytes: bytes.count, at: now)
         }
         guard let cipher, let key = key(accepting: id) else {
-            return reject(address, peerKeys: [id], maxNoticeBytes: bytes.count, at: now)
+            return rejectDatagram(from: address, peerKeys: [id], maxNoticeBytes: bytes.count, at: now)
         }
         if now - failures.since >= .seconds(1) { failures = (0, now) }
         guard failures.count < Self.failuresPerSecond || peers.value(of: address, at: now) != nil else {
@@ -173,18 +173,18 @@ public final class PeerAuthPolicy {
             failures.count += 1
             return .forged
         }
-        return accept(datagram[...], as: id, from: address, at: now)
+        return acceptDatagram(datagram[...], keyID: id, from: address, at: now)
     }
 
     /// Returns the peers whose key mismatch has persisted, oldest first.
-    public func mismatches(at now: Instant) -> [Mismatch] {
+    public func persistentKeyMismatches(at now: Instant) -> [Mismatch] {
         rejectedPeers.unexpiredEntries(at: now).filter(\.value.isReported).map {
             Mismatch(address: $0.key, keys: $0.value.keys)
         }
     }
 
-    private func accept(
-        _ datagram: ArraySlice<UInt8>, as keyID: KeyID?, from address: Address, at now: Instant
+    private func acceptDatagram(
+        _ datagram: ArraySlice<UInt8>, keyID: KeyID?, from address: Address, at now: Instant
     ) -> ReceiveResult {
         if rejectedPeers.count > 0 { rejectedPeers.remove(address) }
         guard ring != nil else { return .gossip(datagram) }
@@ -206,7 +206,9 @@ public final class PeerAuthPolicy {
     ///
     /// - Parameter limit: The maximum size of the notice. A notice is never larger than the datagram that caused it,
     ///   which prevents amplification attacks.
-    private func reject(_ address: Address, peerKeys offeredKeys: [KeyID], maxNoticeBytes limit: Int, at now: Instant)
+    private func rejectDatagram(
+        from address: Address, peerKeys offeredKeys: [KeyID], maxNoticeBytes limit: Int, at now: Instant
+    )
         -> ReceiveResult
     {
         guard let before = rejectedPeers.value(of: address, at: now) else {

@@ -74,7 +74,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
 
     func dial(_ address: Address, on other: any StreamNetwork) {
         do throws(TLSFailure) {
-            session = try network.role.dial(address)
+            session = try network.role.makeOutboundSession(to: address)
             transport = other.connect(to: address, delegate: self)
         } catch {
             failLater(makeError(error))
@@ -108,7 +108,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             if network.role.admitHandshake(self) { beginHandshake() }
             return
         }
-        switch network.role.acceptPlain(from: remote) {
+        switch network.role.decidePlaintextConnection(from: remote) {
         case .accept: startDataPhase(.plain)
         case .close: fail(makeError(TLSFailure("the client did not start a TLS handshake")))
         case .respond(let response):
@@ -121,7 +121,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
 
     private func beginHandshake() {
         do throws(TLSFailure) {
-            session = try network.role.accept()
+            session = try network.role.makeInboundSession()
             phase = .handshaking
         } catch {
             fail(makeError(error))

@@ -44,7 +44,7 @@ private final class TLSClientRole: TLSRole {
         self.trust = trust
     }
 
-    func dial(_ address: Address) throws(TLSFailure) -> TLSSession? {
+    func makeOutboundSession(to address: Address) throws(TLSFailure) -> TLSSession? {
         // OpenSSL disables host name verification if the name is empty.
         guard !name.isEmpty else {
             throw TLSFailure("no host name was given to verify the server's certificate against")
@@ -53,9 +53,9 @@ private final class TLSClientRole: TLSRole {
         guard X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(session.ssl), name) != 1 else { return session }
         // By default OpenSSL falls back to the common name, which RFC 9525 forbids.
         SSL_set_hostflags(session.ssl, UInt32(X509_CHECK_FLAG_NEVER_CHECK_SUBJECT))
-        try TLSFailure.check(SSL_set1_host(session.ssl, name))
+        try TLSFailure.throwUnlessSuccess(SSL_set1_host(session.ssl, name))
         // SNI is sent only for host names, not for IP addresses (RFC 6066, section 3).
-        try TLSFailure.check(apus_tls_set_server_name(session.ssl, name))
+        try TLSFailure.throwUnlessSuccess(apus_tls_set_server_name(session.ssl, name))
         return session
     }
 }

@@ -26,9 +26,11 @@ extension TLSContext {
             ERR_clear_error()
             throw TLSFailure("the private key does not match the first certificate in the certificate file")
         }
-        try TLSFailure.check(SSL_CTX_use_certificate(pointer, leaf))
-        try TLSFailure.check(SSL_CTX_use_PrivateKey(pointer, secret))
-        for other in certificates.all.dropFirst() { try TLSFailure.check(apus_tls_add_to_chain(pointer, other)) }
+        try TLSFailure.throwUnlessSuccess(SSL_CTX_use_certificate(pointer, leaf))
+        try TLSFailure.throwUnlessSuccess(SSL_CTX_use_PrivateKey(pointer, secret))
+        for other in certificates.all.dropFirst() {
+            try TLSFailure.throwUnlessSuccess(apus_tls_add_to_chain(pointer, other))
+        }
         var path: [CertificateValidity] = []
         for certificate in certificates.path {
             var subject = [CChar](repeating: 0, count: 256)
@@ -49,25 +51,29 @@ extension TLSContext {
     func trustAuthorities(_ authorities: [UInt8]?) throws(TLSFailure) {
         SSL_CTX_set_verify(pointer, SSL_VERIFY_PEER, nil)
         guard let authorities else {
-            try TLSFailure.check(SSL_CTX_set_default_verify_paths(pointer))
+            try TLSFailure.throwUnlessSuccess(SSL_CTX_set_default_verify_paths(pointer))
             // If the environment specifies CA certificates, trust no others.
             guard getenv("SSL_CERT_FILE") == nil, getenv("SSL_CERT_DIR") == nil else { return }
-            if let bundle = SystemCertificates.bundle(replacing: String(cString: X509_get_default_cert_file())) {
-                try TLSFailure.check(SSL_CTX_load_verify_locations(pointer, bundle, nil))
+            if let bundle = SystemCertificates.fallbackBundlePath(
+                replacing: String(cString: X509_get_default_cert_file()))
+            {
+                try TLSFailure.throwUnlessSuccess(SSL_CTX_load_verify_locations(pointer, bundle, nil))
             }
             return
         }
         let certificates = try Certificates(authorities, called: "the CA file")
         let store = SSL_CTX_get_cert_store(pointer)
-        for certificate in certificates.all { try TLSFailure.check(X509_STORE_add_cert(store, certificate)) }
+        for certificate in certificates.all {
+            try TLSFailure.throwUnlessSuccess(X509_STORE_add_cert(store, certificate))
+        }
         withExtendedLifetime(certificates) {}
         // Trust every listed certificate, even if it is not a root.
-        try TLSFailure.check(X509_STORE_set_flags(store, UInt(X509_V_FLAG_PARTIAL_CHAIN)))
+        try TLSFailure.throwUnlessSuccess(X509_STORE_set_flags(store, UInt(X509_V_FLAG_PARTIAL_CHAIN)))
     }
 
     private static func timestamp(from time: UnsafePointer<ASN1_TIME>?) throws(TLSFailure) -> Timestamp {
         var parts = tm()
-        try TLSFailure.check(ASN1_TIME_to_tm(time, &parts))
+        try TLSFailure.throwUnlessSuccess(ASN1_TIME_to_tm(time, &parts))
         return Timestamp(milliseconds: Int64(timegm(&parts)) * 1000)
     }
 

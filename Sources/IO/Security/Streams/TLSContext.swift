@@ -13,7 +13,7 @@ public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
     }
 
     /// Throws unless an OpenSSL function returned 1.
-    static func check(_ result: Int32) throws(TLSFailure) {
+    static func throwUnlessSuccess(_ result: Int32) throws(TLSFailure) {
         guard result == 1 else { throw .fromErrorQueue() }
     }
 }
@@ -31,7 +31,7 @@ final class TLSContext: @unchecked Sendable {
         ERR_clear_error()
         guard let pointer = SSL_CTX_new(TLS_method()) else { throw .fromErrorQueue() }
         self.pointer = pointer
-        try TLSFailure.check(apus_tls_prepare(pointer, minimumVersion, groups))
+        try TLSFailure.throwUnlessSuccess(apus_tls_prepare(pointer, minimumVersion, groups))
     }
 
     deinit { SSL_CTX_free(pointer) }

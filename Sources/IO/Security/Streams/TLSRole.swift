@@ -6,17 +6,17 @@ protocol TLSRole: AnyObject {
     var handshakeTimeout: Duration? { get }
 
     /// Returns the session for an outbound connection, or nil to connect in plaintext.
-    func dial(_ address: Address) throws(TLSFailure) -> TLSSession?
+    func makeOutboundSession(to address: Address) throws(TLSFailure) -> TLSSession?
 
     /// Returns whether an accepted connection may start its handshake now. If not, the role calls the stream's
     /// `resumeHandshake` later.
     func admitHandshake(_ stream: SecureStream) -> Bool
 
     /// Returns the session for an accepted connection that starts with a TLS handshake.
-    func accept() throws(TLSFailure) -> TLSSession
+    func makeInboundSession() throws(TLSFailure) -> TLSSession
 
     /// Decides how to treat an accepted connection that does not start with a TLS handshake.
-    func acceptPlain(from remote: Address?) -> PlaintextDecision
+    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision
 
     /// Called when a handshake fails. `failure` is nil if the peer closed the connection.
     func handleHandshakeFailure(_ session: TLSSession, with remote: Address?, _ failure: TLSFailure?)
@@ -31,13 +31,13 @@ enum PlaintextDecision {
 
 extension TLSRole {
     var handshakeTimeout: Duration? { nil }
-    func dial(_ address: Address) throws(TLSFailure) -> TLSSession? {
+    func makeOutboundSession(to address: Address) throws(TLSFailure) -> TLSSession? {
         throw TLSFailure("this TLS configuration only accepts incoming connections")
     }
     func admitHandshake(_ stream: SecureStream) -> Bool { true }
-    func accept() throws(TLSFailure) -> TLSSession {
+    func makeInboundSession() throws(TLSFailure) -> TLSSession {
         throw TLSFailure("this TLS configuration only makes outgoing connections")
     }
-    func acceptPlain(from remote: Address?) -> PlaintextDecision { .close }
+    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision { .close }
     func handleHandshakeFailure(_ session: TLSSession, with remote: Address?, _ failure: TLSFailure?) {}
 }

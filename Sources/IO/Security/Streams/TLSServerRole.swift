@@ -22,7 +22,7 @@ public struct ServerCertificate: Sendable {
     ///   - key: The unencrypted private key, in PEM format.
     public init(chain: [UInt8], key: [UInt8]) throws(TLSFailure) {
         context = try TLSContext(minimumVersion: TLS1_2_VERSION, groups: "X25519:P-256:P-384")
-        try TLSFailure.check(SSL_CTX_set_cipher_list(context.pointer, "ECDHE+AESGCM:ECDHE+CHACHA20"))
+        try TLSFailure.throwUnlessSuccess(SSL_CTX_set_cipher_list(context.pointer, "ECDHE+AESGCM:ECDHE+CHACHA20"))
         self.chain = try context.useCertificateChain(chain, key: key)
         SSL_CTX_set_alpn_select_cb(
             context.pointer,
@@ -80,9 +80,11 @@ final class TLSServerRole: TLSRole, @unchecked Sendable {
         self.scheduler = scheduler
     }
 
-    func accept() throws(TLSFailure) -> TLSSession { try TLSSession(certificate().context, isClient: false) }
+    func makeInboundSession() throws(TLSFailure) -> TLSSession {
+        try TLSSession(certificate().context, isClient: false)
+    }
 
-    func acceptPlain(from remote: Address?) -> PlaintextDecision {
+    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision {
         let body =
             #"{"type":"/docs#malformed-request","title":"TLS required","status":400,"#
             + #""detail":"this port requires TLS; use an https:// URL"}"#

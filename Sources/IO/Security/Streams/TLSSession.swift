@@ -42,7 +42,7 @@ final class TLSSession {
         let this = Unmanaged.passUnretained(self).toOpaque()
         BIO_set_data(bio, this)
         SSL_set_bio(ssl, bio, bio)
-        try TLSFailure.check(SSL_set_ex_data(ssl, 0, this))
+        try TLSFailure.throwUnlessSuccess(SSL_set_ex_data(ssl, 0, this))
         SSL_set_msg_callback(ssl) { isSent, _, kind, message, count, ssl, _ in
             guard isSent == 0, kind == SSL3_RT_HANDSHAKE, count > 0,
                 message?.load(as: UInt8.self) == UInt8(SSL3_MT_KEY_UPDATE)
@@ -113,14 +113,14 @@ final class TLSSession {
     func write(_ plain: UnsafeRawBufferPointer) throws(TLSFailure) {
         if sentRecords >= recordsPerKey, SSL_version(ssl) == TLS1_3_VERSION {
             sentRecords = 0
-            try TLSFailure.check(SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED))
+            try TLSFailure.throwUnlessSuccess(SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED))
         }
         let records = (plain.count + Self.recordBytes - 1) / Self.recordBytes
         sentRecords += records
         // Each record adds at most 29 bytes of overhead.
         if output.isEmpty { output.reserveCapacity(plain.count + 32 * records) }
         var written = 0
-        try TLSFailure.check(SSL_write_ex(ssl, plain.baseAddress, plain.count, &written))
+        try TLSFailure.throwUnlessSuccess(SSL_write_ex(ssl, plain.baseAddress, plain.count, &written))
     }
 
     /// Queues a `close_notify` alert. The peer may continue to send.

@@ -52,7 +52,7 @@ final class TLSSharedKeyRole: TLSRole {
         self.recordsPerKey = recordsPerKey
     }
 
-    func dial(_ address: Address) throws(TLSFailure) -> TLSSession? {
+    func makeOutboundSession(to address: Address) throws(TLSFailure) -> TLSSession? {
         guard let key = policy.key(toDial: address) else { return nil }
         let session = try makeSession(SharedKeyHandshake(dialling: key))
         // The context trusts no certificate authority, so a certificate cannot replace the key.
@@ -68,7 +68,7 @@ final class TLSSharedKeyRole: TLSRole {
         return session
     }
 
-    func accept() throws(TLSFailure) -> TLSSession {
+    func makeInboundSession() throws(TLSFailure) -> TLSSession {
         let session = try makeSession(SharedKeyHandshake(accepting: policy))
         SSL_set_psk_find_session_callback(session.ssl) { ssl, identity, count, secret in
             guard let handshake = TLSSession.fromSSL(ssl)?.sharedKey else { return 0 }
@@ -80,7 +80,7 @@ final class TLSSharedKeyRole: TLSRole {
         return session
     }
 
-    func acceptPlain(from remote: Address?) -> PlaintextDecision {
+    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision {
         if policy.acceptsPlain { return .accept }
         policy.handleRejection(remote, .plain)
         return .close
@@ -107,7 +107,7 @@ final class TLSSharedKeyRole: TLSRole {
         if let context { return context }
         let made = try TLSContext(minimumVersion: TLS1_3_VERSION, groups: "X25519:P-256")
         // With hardware support, AES takes half the time of ChaCha20.
-        try TLSFailure.check(SSL_CTX_set_ciphersuites(made.pointer, "TLS_AES_128_GCM_SHA256"))
+        try TLSFailure.throwUnlessSuccess(SSL_CTX_set_ciphersuites(made.pointer, "TLS_AES_128_GCM_SHA256"))
         context = made
         return made
     }

@@ -21,7 +21,7 @@ struct AppParser {
             app: AppDraft(name: name))
         do {
             try parser.readBody()
-            try parser.reader.parser.finish()
+            try parser.reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }

@@ -9,7 +9,7 @@ enum LogLevelParser {
         var time: UInt64?
         do {
             try readBody(&reader, &level, &time)
-            try reader.parser.finish()
+            try reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }

@@ -98,8 +98,9 @@ extension Schemas {
         "type": "object", "additionalProperties": false, "required": ["level"],
         "properties": [
             "level": logLevelName,
-            "for": seconds(
-                "Restore the previous level after this many seconds. If null, the level stays until the next change.",
+            "for": secondsSchema(
+                description:
+                    "Restore the previous level after this many seconds. If null, the level stays until the next change.",
                 upTo: Limits.logLevelOverrideSeconds),
         ],
     ]

@@ -22,7 +22,7 @@ struct DeadLetterFilterParser {
         var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
         do {
             try readBody(&reader, into: &change, &ids)
-            try reader.parser.finish()
+            try reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }
@@ -102,7 +102,7 @@ extension FieldReader {
         var ids: [TaskID] = []
         var isFirst = true
         var position = 0
-        while try parser.nextElement(isFirst: &isFirst) {
+        while try parser.advanceToNextElement(isFirst: &isFirst) {
             defer { position += 1 }
             guard position < Limits.pageTasks else {
                 try parser.skipValue()

@@ -116,7 +116,7 @@ extension API {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         let task = try await mapLookupErrors(forTask: id, gone: deadLetterGoneProblem(id)) {
-            try await service.tasks.task(id, wait: nil).get()
+            try await service.tasks.task(id, wait: nil).requireSnapshot()
         }
         guard task.status == .failed else {
             throw Problem(.notFound, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
@@ -218,8 +218,9 @@ extension Schemas {
             "all": nullable(["type": "boolean", "const": true]),
             "queue": nullable(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"]),
             "task_type": nullable(["type": "string", "minLength": 1]),
-            "age": seconds(
-                "Only dead letters that failed at least this many seconds ago.", upTo: Limits.horizonSeconds),
+            "age": secondsSchema(
+                description: "Only dead letters that failed at least this many seconds ago.",
+                upTo: Limits.horizonSeconds),
             "since": described(time, "Only dead letters that failed at or after this time."),
             "until": described(time, "Only dead letters that failed before this time."),
             "group": described(errorGroup, "The ID of an error group from /api/errors."),

@@ -55,7 +55,7 @@ final class EventHub: @unchecked Sendable {
 
     /// Returns whether the node has reached its limit of event stream clients. This method can be called from any
     /// thread.
-    func isFull() async -> Bool {
+    func isAtClientLimit() async -> Bool {
         await withCheckedContinuation { continuation in
             scheduler.execute { [self] in
                 continuation.resume(returning: clients.count + pendingClients.count >= Limits.eventClients)

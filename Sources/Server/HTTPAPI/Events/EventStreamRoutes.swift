@@ -103,7 +103,7 @@ extension API {
         guard let events else {
             throw Problem.unavailable("the event stream is only available over a network connection")
         }
-        guard await !events.isFull() else {
+        guard await !events.isAtClientLimit() else {
             throw Problem.unavailable(
                 "this node has reached its limit of \(Limits.eventClients) event stream clients; try another node",
                 retryAfter: 10)

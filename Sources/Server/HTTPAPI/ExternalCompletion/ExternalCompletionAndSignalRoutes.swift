@@ -139,12 +139,12 @@ extension API {
             do throws(JSONError) {
                 var parser = JSONPullParser(request.body)
                 value = Array(request.body[try parser.skipValue()])
-                try parser.finish()
+                try parser.expectEndOfInput()
             } catch {
                 throw Problem.malformed(error)
             }
         }
-        let (id, isRecorded) = try requireStored(
+        let (id, isRecorded) = try requireValueStored(
             await service.sendSignal(request.pathParameter, value: value, for: lifetime))
         return jsonResponse(ExternalCompletionDocument(id: id, status: .completed, isRecorded: isRecorded))
     }
@@ -158,7 +158,7 @@ extension API {
         return UInt64(seconds) * 1000
     }
 
-    func requireStored(_ outcome: StoreValueOutcome) throws(Problem) -> (id: TaskID, isRecorded: Bool) {
+    func requireValueStored(_ outcome: StoreValueOutcome) throws(Problem) -> (id: TaskID, isRecorded: Bool) {
         switch outcome {
         case .stored(let id, let isRecorded): return (id, isRecorded)
         case .storageFull: throw .storageFull

@@ -60,7 +60,8 @@ extension API {
             file.contentType = type
         }
 
-        let (id, _) = try requireStored(await service.storeFile(file, for: lifetime, submittedBy: caller?.token.name))
+        let (id, _) = try requireValueStored(
+            await service.storeFile(file, for: lifetime, submittedBy: caller?.token.name))
         return jsonResponse(
             FileDocument(id: id, file, expiresAt: Timestamp(milliseconds: clock().milliseconds + Int64(lifetime))),
             status: .created, headers: [.location: "/api/files/\(id)"])

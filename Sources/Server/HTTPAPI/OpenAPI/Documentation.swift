@@ -88,7 +88,7 @@ enum Documentation {
             "<code>\(HTML.escaped(route.path))</code> <span>\(HTML.renderDescription(operation.summary))</span></summary>\n"
         // The ID is inside the element, because browsers open a `details` that contains the target of a link.
         html += "<pre id=\"operation-\(operation.id)\">\(HTML.escaped(curlCommand(for: route)))</pre>\n"
-        html += "<p>\(notes(on: route).joined(separator: " "))</p>\n"
+        html += "<p>\(usageNotes(for: route).joined(separator: " "))</p>\n"
         if !route.parameters.isEmpty {
             html += "<h3>Parameters</h3>\n"
             html += HTML.table(
@@ -116,7 +116,7 @@ enum Documentation {
         return html + "<h3>Responses</h3>\n" + HTML.table(successes + failures) + "</details>\n"
     }
 
-    private static func notes(on route: Route) -> [String] {
+    private static func usageNotes(for route: Route) -> [String] {
         var notes: [String] =
             switch route.scope {
             case .none: ["Needs no token."]

@@ -114,7 +114,7 @@ enum OpenAPI {
 }
 
 extension API {
-    private static let openAPIBytes = JSONWriter.bytes(of: OpenAPI.document, reserving: 64 << 10)
+    private static let openAPIBytes = JSONWriter.encodedBytes(of: OpenAPI.document, reserving: 64 << 10)
 
     func handleGetOpenAPI() -> Response { jsonResponse(RawJSON(Self.openAPIBytes), reserving: Self.openAPIBytes.count) }
 }

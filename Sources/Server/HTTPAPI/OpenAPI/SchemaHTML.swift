@@ -57,7 +57,7 @@ enum SchemaHTML {
         switch value {
         case .string(let text): HTML.escaped(text)
         case .array(let values): values.map(renderValue).joined(separator: " or ")
-        default: HTML.escaped(String(decoding: JSONWriter.bytes(of: value), as: UTF8.self))
+        default: HTML.escaped(String(decoding: JSONWriter.encodedBytes(of: value), as: UTF8.self))
         }
     }
 }

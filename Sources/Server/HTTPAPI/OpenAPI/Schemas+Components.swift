@@ -16,7 +16,7 @@ extension Schemas {
 
     // MARK: Request fields
 
-    static func seconds(_ description: String, upTo limit: Int) -> JSONValue {
+    static func secondsSchema(description: String, upTo limit: Int) -> JSONValue {
         [
             "type": ["number", "null"], "minimum": 0, "maximum": .integer(Int64(limit)),
             "description": .string(description),

@@ -11,7 +11,7 @@ enum CanonicalJSON {
         var parser = JSONPullParser(json)
         do {
             let value = try canonicalizeNextValue(&parser)
-            try parser.finish()
+            try parser.expectEndOfInput()
             return value
         } catch {
             return nil
@@ -20,12 +20,14 @@ enum CanonicalJSON {
 
     private static func canonicalizeNextValue(_ parser: inout JSONPullParser) throws(JSONError) -> [UInt8] {
         var isFirst = true
-        switch try parser.peek() {
+        switch try parser.peekValueKind() {
         case .string: return try encodeString(try parser.readString(), parser)
         case .array:
             try parser.beginArray()
             var elements: [[UInt8]] = []
-            while try parser.nextElement(isFirst: &isFirst) { elements.append(try canonicalizeNextValue(&parser)) }
+            while try parser.advanceToNextElement(isFirst: &isFirst) {
+                elements.append(try canonicalizeNextValue(&parser))
+            }
             return joinInBrackets("[", elements, "]")
         case .object:
             try parser.beginObject()
@@ -45,7 +47,7 @@ enum CanonicalJSON {
     private static func encodeString(_ text: String, _ parser: JSONPullParser) throws(JSONError) -> [UInt8] {
         // Every unpaired surrogate decodes to U+FFFD, so different strings could compare equal.
         guard !text.unicodeScalars.contains("\u{FFFD}") else { throw parser.syntaxError("a replacement character") }
-        return JSONWriter.bytes(of: text, reserving: text.utf8.count + 2)
+        return JSONWriter.encodedBytes(of: text, reserving: text.utf8.count + 2)
     }
 
     private static func joinInBrackets(_ open: Unicode.Scalar, _ parts: [[UInt8]], _ close: Unicode.Scalar) -> [UInt8] {

@@ -23,7 +23,7 @@ extension FieldReader {
                     reader.reportError("", "must set at least one of \(list)")
                 }
             }
-            try reader.parser.finish()
+            try reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }

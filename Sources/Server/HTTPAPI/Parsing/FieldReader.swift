@@ -70,7 +70,7 @@ struct FieldReader {
         of kind: JSONPullParser.Kind, _ pointer: String, _ expected: @autoclosure () -> String? = nil,
         orNull: Bool = true
     ) throws(JSONError) -> Bool {
-        let found = try parser.peek()
+        let found = try parser.peekValueKind()
         guard found != kind else { return true }
         try parser.skipValue()
         if found != .null || !orNull { reportError(pointer, "must be \(expected() ?? kind.name), got \(found.name)") }

@@ -12,7 +12,7 @@ enum QueueChangeParser {
         try FieldReader.parseSettingsChange(body, names: fieldNames, readField: readField)
     }
 
-    private static func resetField(named key: String) -> QueueField? {
+    private static func fieldWithDefaultValue(named key: String) -> QueueField? {
         switch key {
         case "paused": .isPaused(false)
         case "max_length": .maxLength(nil)
@@ -30,9 +30,11 @@ enum QueueChangeParser {
     private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String)
         throws(JSONError) -> QueueField?
     {
-        guard try reader.parser.peek() == .null else { return try readValue(from: &reader, named: key, fieldPointer) }
+        guard try reader.parser.peekValueKind() == .null else {
+            return try readValue(from: &reader, named: key, fieldPointer)
+        }
         try reader.parser.skipValue()
-        return resetField(named: key)
+        return fieldWithDefaultValue(named: key)
     }
 
     private static func readValue(from reader: inout FieldReader, named key: String, _ fieldPointer: String)

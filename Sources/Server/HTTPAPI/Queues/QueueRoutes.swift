@@ -92,10 +92,12 @@ extension Schemas {
                 nullable(stringEnum(RetryPolicy.Backoff.allCases.map(\.name))),
                 "How the delay grows. `exponential` (default) doubles it, `linear` adds `base`, `fixed` always waits `base`, and `none` retries immediately."
             ),
-            "base": seconds(
-                "Delay before the first retry, in seconds. Defaults to 1.", upTo: APILimits.retryDelaySeconds),
-            "max": seconds(
-                "Maximum delay between retries, in seconds. Defaults to 3600.", upTo: APILimits.retryDelaySeconds),
+            "base": secondsSchema(
+                description: "Delay before the first retry, in seconds. Defaults to 1.",
+                upTo: APILimits.retryDelaySeconds),
+            "max": secondsSchema(
+                description: "Maximum delay between retries, in seconds. Defaults to 3600.",
+                upTo: APILimits.retryDelaySeconds),
             "jitter": [
                 "type": ["number", "null"], "minimum": 0, "maximum": 1,
                 "description": "The fraction by which each delay varies at random. Defaults to 0.2.",
@@ -124,7 +126,8 @@ extension Schemas {
             ),
             "max_retries": boundedInteger(0...Limits.retries, "Default for tasks that do not set `max_retries`."),
             "retry": described(retry, "Default for tasks that do not set `retry`."),
-            "timeout": seconds("Default for tasks that do not set `timeout`, in seconds.", upTo: Limits.timeoutSeconds),
+            "timeout": secondsSchema(
+                description: "Default for tasks that do not set `timeout`, in seconds.", upTo: Limits.timeoutSeconds),
             "weight": boundedInteger(
                 1...Int(Limits.queueWeight),
                 "The queue's share of task starts, relative to other queues with ready tasks of the same priority."),

@@ -39,7 +39,7 @@ struct API: Sendable {
         var fields = headers
         fields[.contentType] = "application/json"
         return Response(
-            status: status, headers: fields, body: JSONWriter.bytes(of: document, reserving: reserving))
+            status: status, headers: fields, body: JSONWriter.encodedBytes(of: document, reserving: reserving))
     }
 
     /// Returns the task ID in the request's path. Throws a 404 problem if the ID is malformed.

@@ -199,7 +199,7 @@ struct Problem: Error {
     var response: Response {
         var fields = headers
         fields[.contentType] = Self.contentType
-        return Response(status: status, headers: fields, body: JSONWriter.bytes(of: document))
+        return Response(status: status, headers: fields, body: JSONWriter.encodedBytes(of: document))
     }
 
     /// Creates the problem for a request that the HTTP server rejected before routing.

@@ -39,7 +39,7 @@ struct ScheduleParser {
         var parser = ScheduleParser(body, now: now, settings: settings)
         do {
             try parser.readBody()
-            try parser.reader.parser.finish()
+            try parser.reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }
@@ -82,7 +82,7 @@ struct ScheduleParser {
             interval = value
         case "time_zone":
             guard let name = try reader.readString(fieldPointer, "a time zone name") else { return }
-            guard TimeZoneRules.isValid(name) else {
+            guard TimeZoneRules.isValidZoneName(name) else {
                 return reader.reportError(
                     fieldPointer, "must be a time zone name such as \"Europe/Zurich\" or \"UTC\", got \(quoted(name))")
             }

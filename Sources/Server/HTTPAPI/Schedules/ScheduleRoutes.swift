@@ -164,8 +164,8 @@ extension Schemas {
             ],
             "time_zone": described(
                 nullable(string), "The time zone of the cron expression, such as Europe/Zurich. Defaults to UTC."),
-            "jitter": seconds(
-                "Delay each run by a pseudorandom time of up to this many seconds.",
+            "jitter": secondsSchema(
+                description: "Delay each run by a pseudorandom time of up to this many seconds.",
                 upTo: Int(Limits.scheduleJitter / 1000)),
             "overlap": described(
                 nullable(stringEnum(OverlapPolicy.allCases.map(\.name))),

@@ -78,7 +78,7 @@ extension API {
             throw Problem.endpointUnsigned
         }
         let settings = try await changeSettings(.type(name, fields))
-        return jsonResponse(TypeSettingsDocument(settings.type(name)))
+        return jsonResponse(TypeSettingsDocument(settings.typeSettings(named: name)))
     }
 
     /// Handles `DELETE /api/task-types/{type}`.
@@ -114,8 +114,9 @@ extension Schemas {
                     "failures": [
                         "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.breakerFailures)),
                     ],
-                    "rest": seconds(
-                        "Seconds that the circuit breaker stays open.", upTo: Int(Limits.breakerCooldown / 1000)),
+                    "rest": secondsSchema(
+                        description: "Seconds that the circuit breaker stays open.",
+                        upTo: Int(Limits.breakerCooldown / 1000)),
                 ],
             ],
         ],

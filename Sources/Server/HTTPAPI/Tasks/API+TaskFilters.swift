@@ -92,7 +92,7 @@ extension API {
 
     /// Reads the range of submission times into `query`.
     func readSubmissionTimeRange(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
-        func usedParameterName(_ name: String, alias: String) throws(Problem) -> String {
+        func parameterNameInRequest(_ name: String, alias: String) throws(Problem) -> String {
             guard parameters[alias] != nil else { return name }
             guard parameters[name] == nil else {
                 throw Problem.invalid("?\(alias)", "is an alias of \(name); set only one of them")
@@ -100,8 +100,8 @@ extension API {
             return alias
         }
         let range = try parseTimeRange(
-            parameters, since: try usedParameterName("since", alias: "created_after"),
-            until: try usedParameterName("until", alias: "created_before"))
+            parameters, since: try parameterNameInRequest("since", alias: "created_after"),
+            until: try parameterNameInRequest("until", alias: "created_before"))
         query.since = range.since
         guard let end = range.until else { return }
         let first = TaskID(firstAt: end)

@@ -219,7 +219,7 @@ extension API {
             // A caller that can read a workflow can also list its steps.
             let mayList = diagnosis.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
             if let token = caller?.token, token.hasPatterns || !mayList {
-                diagnosis.explanation = diagnosis.explanation.restricted(mayList: mayList) { task in
+                diagnosis.explanation = diagnosis.explanation.redacted(mayList: mayList) { task in
                     guard token.hasPatterns else { return true }
                     return task.type != WorkflowDraft.taskType && token.covers(queue: task.queue)
                         && token.covers(type: task.type)

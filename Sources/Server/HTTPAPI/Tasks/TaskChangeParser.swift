@@ -14,7 +14,7 @@ struct TaskChangeParser {
         var parser = TaskChangeParser(reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors))
         do {
             try parser.readBody(at: now)
-            try parser.reader.parser.finish()
+            try parser.reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }
@@ -39,7 +39,7 @@ struct TaskChangeParser {
     }
 
     private mutating func readRunAt(_ fieldPointer: String, _ now: Timestamp) throws(JSONError) {
-        if try reader.parser.peek() == .null {
+        if try reader.parser.peekValueKind() == .null {
             try reader.parser.skipValue()
             delay = 0
             return
@@ -56,7 +56,7 @@ extension FieldReader {
     /// Returns whether the body is a JSON object. Any other value, including null, is skipped and reported as an error
     /// of the whole body.
     mutating func expectRootObject(describedAs expected: String) throws(JSONError) -> Bool {
-        let kind = try parser.peek()
+        let kind = try parser.peekValueKind()
         if kind == .object { return true }
         try parser.skipValue()
         reportError("", "must be \(expected), got \(kind.name)")
@@ -65,7 +65,7 @@ extension FieldReader {
 
     /// Reads a priority, which is an integer from 1 to 10 or a name such as `high`.
     mutating func readPriority(_ pointer: String) throws(JSONError) -> Priority? {
-        guard try parser.peek() == .string else {
+        guard try parser.peekValueKind() == .string else {
             return try readInteger(pointer, in: 1...10).flatMap { Priority($0) }
         }
         switch try readKeyword(pointer, of: ["low", "normal", "high", "critical"]) {

@@ -188,7 +188,7 @@ extension API {
         do {
             var parser = JSONPullParser(document, maximumDepth: 4 * Limits.jsonDepth)
             try parser.skipValue()
-            try parser.finish()
+            try parser.expectEndOfInput()
         } catch {
             logger.error(
                 "task record in Redis is not valid JSON", metadata: ["task": "\(id)", "offset": "\(error.offset)"])

@@ -40,7 +40,7 @@ extension API {
         _ request: APIRequest, to route: Route, for caller: Caller, using authenticator: TokenAuthenticator
     ) async throws -> Response {
         try authenticator.authorize(caller, for: route.scope)
-        try await checkPatterns(route, request)
+        try await enforceTokenPatterns(for: route, request)
         guard route.mayLongPoll(for: request) else { return try await route.invokeHandler(self, request) }
         try authenticator.longPolls.registerPoll(request.client, of: caller) {
             authenticator.invalidTokenProblem(for: $0) != nil

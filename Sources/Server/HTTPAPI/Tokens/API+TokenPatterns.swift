@@ -18,7 +18,7 @@ extension API {
     }
 
     /// Applies the route's `PatternCheck` before its handler is called.
-    func checkPatterns(_ route: Route, _ request: APIRequest) async throws(Problem) {
+    func enforceTokenPatterns(for route: Route, _ request: APIRequest) async throws(Problem) {
         guard let token = restrictedToken else { return }
         switch route.patternCheck {
         case .inHandler: break
@@ -87,7 +87,7 @@ extension API {
     func requireWorkflowWithinPatterns(of id: TaskID) async throws(Problem) {
         guard let token = restrictedToken else { return }
         do throws(TaskLookupError) {
-            let task = try await service.tasks.task(id, wait: nil).get()
+            let task = try await service.tasks.task(id, wait: nil).requireSnapshot()
             guard let part = task.spec.workflow, part.isStep, !task.spec.isSubscriptionTask else { return }
             let workflow = try await service.workflows.workflow(part.workflow)
             let specs = workflow.tasks.map(\.spec)
@@ -162,7 +162,9 @@ extension API {
 
     /// Replaces each wait for a signal or an inaccessible task with a permanent failure, because the next attempt would
     /// receive the awaited results. The other outcomes are unaffected.
-    func failingForbiddenWaits(_ outcomes: [LeaseParser.Outcome]) async throws(Problem) -> [LeaseParser.Outcome] {
+    func replacingForbiddenWaitsWithFailures(_ outcomes: [LeaseParser.Outcome]) async throws(Problem) -> [LeaseParser
+        .Outcome]
+    {
         guard let token = restrictedToken else { return outcomes }
         var checked = outcomes
         for (target, entry) in outcomes.enumerated() {

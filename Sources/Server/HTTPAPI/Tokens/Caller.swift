@@ -21,7 +21,7 @@ struct Caller: Sendable {
 
     var isRoot: Bool { token.name == Self.rootName }
 
-    static func root(_ digest: [UInt8]) -> Caller {
+    static func rootCaller(tokenDigest digest: [UInt8]) -> Caller {
         Caller(
             token: APITokenSettings(
                 name: rootName, digest: digest, scopes: .admin, createdAt: Timestamp(milliseconds: 0)))

@@ -59,7 +59,7 @@ final class LongPollTracker: Sendable {
             guard !callers.isEmpty else { return }
             for caller in callers where isTokenInvalid(caller) {
                 let clients = state.withLock { $0.byToken[caller.token.digest]?.clients ?? [:] }
-                for client in clients.values { client.stopWaiting() }
+                for client in clients.values { client.endLongPoll() }
             }
         }
     }

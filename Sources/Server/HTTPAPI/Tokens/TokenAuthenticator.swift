@@ -25,7 +25,7 @@ public final class TokenAuthenticator: Sendable {
         private var counts: [String: Int] = [:]  // Bound: the number of requests in one second.
 
         /// Counts one event, and returns whether the count for the current second is still within `limit`.
-        mutating func incrementAndCheck(_ name: String, upTo limit: Int, at now: Timestamp) -> Bool {
+        mutating func tryCountEvent(for name: String, limitPerSecond limit: Int, at now: Timestamp) -> Bool {
             if now.milliseconds / 1000 != second { (second, counts) = (now.milliseconds / 1000, [:]) }
             counts[name, default: 0] += 1
             return counts[name, default: 0] <= limit
@@ -93,7 +93,7 @@ public final class TokenAuthenticator: Sendable {
             return nil
         }
         let digest = Caller.digest(of: text)
-        if state.withLock({ $0.rootDigests.contains(digest) }) { return .root(digest) }
+        if state.withLock({ $0.rootDigests.contains(digest) }) { return .rootCaller(tokenDigest: digest) }
         let hasCurrentSettings = service.security.hasLatestSettings
         let now = clock()
         let known = service.security.tokenRules?.token(withDigest: digest)
@@ -104,7 +104,10 @@ public final class TokenAuthenticator: Sendable {
             throw .cannotVerifyToken(service.nodeName)
         }
         let host = request.client.host ?? ""
-        guard state.withLock({ $0.invalidTokens.incrementAndCheck(host, upTo: Limits.invalidTokensPerSecond, at: now) })
+        guard
+            state.withLock({
+                $0.invalidTokens.tryCountEvent(for: host, limitPerSecond: Limits.invalidTokensPerSecond, at: now)
+            })
         else {
             throw .rateLimited(
                 "this address has sent more than \(Limits.invalidTokensPerSecond) invalid tokens per second; try again later"
@@ -133,7 +136,7 @@ public final class TokenAuthenticator: Sendable {
         if let problem = authorizationProblem(for: caller, scope) { throw problem }
         guard let rate = token.rate else { return }
         let now = clock()
-        guard state.withLock({ $0.requests.incrementAndCheck(token.name, upTo: Int(rate), at: now) }) else {
+        guard state.withLock({ $0.requests.tryCountEvent(for: token.name, limitPerSecond: Int(rate), at: now) }) else {
             throw .rateLimited(
                 "token \(token.name) is limited to \(rate) \(rate == 1 ? "request" : "requests") per second on each node"
             )
@@ -165,7 +168,9 @@ public final class TokenAuthenticator: Sendable {
     /// Counts a rejected request, and returns whether the audit log's rate limit allows logging it.
     func mayLogRejection() -> Bool {
         let now = clock()
-        return state.withLock { $0.rejections.incrementAndCheck("", upTo: Limits.auditedRejectionsPerSecond, at: now) }
+        return state.withLock {
+            $0.rejections.tryCountEvent(for: "", limitPerSecond: Limits.auditedRejectionsPerSecond, at: now)
+        }
     }
 }
 

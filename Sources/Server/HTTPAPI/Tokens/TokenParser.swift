@@ -17,7 +17,7 @@ struct TokenParser {
             reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors), token: token)
         do {
             try parser.readBody()
-            try parser.reader.parser.finish()
+            try parser.reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }
@@ -70,7 +70,7 @@ struct TokenParser {
         var texts: [String] = []
         var isFirst = true
         var count = 0
-        while try reader.parser.nextElement(isFirst: &isFirst) {
+        while try reader.parser.advanceToNextElement(isFirst: &isFirst) {
             let fieldPointer = "\(pointer)/\(count)"
             count += 1
             guard let text = try reader.readString(fieldPointer, orNull: false), count <= Limits.tokenPatterns else {

@@ -214,7 +214,8 @@ extension Schemas {
                 "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.tokenRate)),
                 "description": "Maximum requests per second on each node.",
             ],
-            "expires_in": seconds("Seconds until the token expires.", upTo: Limits.tokenLifetimeSeconds),
+            "expires_in": secondsSchema(
+                description: "Seconds until the token expires.", upTo: Limits.tokenLifetimeSeconds),
         ],
     ]
 }

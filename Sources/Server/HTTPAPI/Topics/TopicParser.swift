@@ -49,7 +49,7 @@ enum TopicParser {
                 }
             }
             if let task { spec = try validateSubscriptionTask(task, now, &reader) }
-            try reader.parser.finish()
+            try reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }
@@ -131,7 +131,7 @@ enum TopicParser {
                     message.payload = Array(reader.parser.bytes[range])
                 }
             }
-            try reader.parser.finish()
+            try reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }

@@ -260,8 +260,9 @@ extension Schemas {
             "priority": described(priority, "Overrides the priority set by each subscription."),
             "idempotency_key": described(
                 key, "Makes publishing safe to repeat. The same request with this key returns the original tasks."),
-            "idempotency_window": seconds(
-                "Seconds to remember the idempotency key. Defaults to one day.", upTo: Limits.horizonSeconds),
+            "idempotency_window": secondsSchema(
+                description: "Seconds to remember the idempotency key. Defaults to one day.",
+                upTo: Limits.horizonSeconds),
         ],
     ]
 }

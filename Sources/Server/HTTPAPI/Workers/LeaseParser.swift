@@ -29,7 +29,7 @@ struct LeaseParser {
         let value: Value
         do {
             value = try read(&parser)
-            try parser.reader.parser.finish()
+            try parser.reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }
@@ -81,7 +81,7 @@ struct LeaseParser {
                     ?? .zero
             case "lease_seconds": request.leaseDuration = try parseLeaseDuration(fieldPointer) ?? request.leaseDuration
             case "holding":
-                guard try reader.parser.peek() != .null else {
+                guard try reader.parser.peekValueKind() != .null else {
                     try reader.parser.skipValue()
                     break
                 }
@@ -187,7 +187,7 @@ struct LeaseParser {
 
     /// Reads a checkpoint as raw JSON. Null yields an empty array, which clears the checkpoint.
     private mutating func readCheckpoint(_ fieldPointer: String) throws(JSONError) -> [UInt8] {
-        let isNull = try reader.parser.peek() == .null
+        let isNull = try reader.parser.peekValueKind() == .null
         let range = try reader.parser.skipValue()
         if range.count > Limits.checkpointBytes {
             reader.reportError(fieldPointer, "must be at most \(Limits.checkpointBytes) bytes, got \(range.count)")
@@ -380,7 +380,7 @@ struct LeaseParser {
         try reader.parser.beginArray()
         var isFirst = true
         var position = 0
-        while try reader.parser.nextElement(isFirst: &isFirst) {
+        while try reader.parser.advanceToNextElement(isFirst: &isFirst) {
             position += 1
             if position <= limit {
                 try read(&self, "\(pointer)/\(position - 1)")

@@ -130,7 +130,7 @@ extension API {
         leaseRequest.info = try WorkerInfo(of: request.headers)
         try requireWithinPatterns(leaseRequest)
         try await requireWithinPatterns(outcomes.map(\.lease))
-        outcomes = try await failingForbiddenWaits(outcomes)
+        outcomes = try await replacingForbiddenWaitsWithFailures(outcomes)
         var settled =
             outcomes.isEmpty
             ? (verdicts: [], tasks: []) : await service.workers.reportOutcomes(outcomes, andLease: leaseRequest)
@@ -190,7 +190,8 @@ extension API {
         let outcomes = try LeaseParser.parseOutcomes(request.body)
         try await requireWithinPatterns(outcomes.map(\.lease))
         let verdicts = verdictDocuments(
-            await service.workers.reportOutcomes(try await failingForbiddenWaits(outcomes)), for: outcomes)
+            await service.workers.reportOutcomes(try await replacingForbiddenWaitsWithFailures(outcomes)), for: outcomes
+        )
         return jsonResponse(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
     }
 
@@ -211,7 +212,7 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         if !request.body.isEmpty { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
         switch await service.workers.reportOutcomes(
-            try await failingForbiddenWaits([(lease, try outcome(request.body))])
+            try await replacingForbiddenWaitsWithFailures([(lease, try outcome(request.body))])
         ).first
         {
         case .settled(let isRecorded, let status, let next):

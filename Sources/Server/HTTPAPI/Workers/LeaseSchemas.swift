@@ -43,7 +43,8 @@ extension Schemas {
                 "description":
                     "Maximum number of leases to hold, including those in `holding`. Defaults to 1. Use 0 to renew leases without taking new tasks.",
             ],
-            "wait": seconds("Seconds to wait for a task if none is ready.", upTo: Limits.waitSeconds),
+            "wait": secondsSchema(
+                description: "Seconds to wait for a task if none is ready.", upTo: Limits.waitSeconds),
             "lease_seconds": leaseDuration.with("default", .integer(Int64(Limits.leaseSeconds))),
             "holding": described(
                 nullable(boundedArray(lease, upTo: Limits.leasesPerWorker)),
@@ -68,8 +69,8 @@ extension Schemas {
     static let leaseWait: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
-            "seconds": seconds(
-                "Resume the task after this many seconds at the latest. Defaults to a year.",
+            "seconds": secondsSchema(
+                description: "Resume the task after this many seconds at the latest. Defaults to a year.",
                 upTo: Limits.horizonSeconds),
             "signals": nullable(boundedArray(signalName, upTo: Limits.awaited)),
             "tasks": nullable(boundedArray(uuid, upTo: Limits.awaited)),
@@ -91,8 +92,8 @@ extension Schemas {
             "type": boundedString("A stable, machine-readable error type.", upTo: Limits.nameBytes),
             "message": described(nullable(string), "The error message. A long message is truncated in the middle."),
             "retryable": described(nullable(boolean), "Whether the task should be retried. Defaults to true."),
-            "retry_after": seconds(
-                "Seconds to wait before the retry.", upTo: Int(Limits.retryAfterMilliseconds / 1000)),
+            "retry_after": secondsSchema(
+                description: "Seconds to wait before the retry.", upTo: Int(Limits.retryAfterMilliseconds / 1000)),
         ],
     ]
 

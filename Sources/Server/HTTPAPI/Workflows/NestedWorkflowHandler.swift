@@ -110,7 +110,7 @@ public final class NestedWorkflowHandler: TaskHandler {
             let task = try await fetchSuccessBody("GET", "/api/tasks/\(step.id)")
             let result = JSONPullParser.value(at: ["result"], in: task) ?? Array("null".utf8)[...]
             if json.last != UInt8(ascii: "{") { json.append(UInt8(ascii: ",")) }
-            json += JSONWriter.bytes(of: step.ref) + [UInt8(ascii: ":")] + result
+            json += JSONWriter.encodedBytes(of: step.ref) + [UInt8(ascii: ":")] + result
             // The size is checked after each step, because a thousand results could total gigabytes.
             guard json.count <= Limits.resultBytes else {
                 throw HandlerError(

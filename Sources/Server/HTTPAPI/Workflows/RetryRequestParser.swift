@@ -81,7 +81,7 @@ enum RetryRequestParser {
         let value: Value
         do {
             value = try body(&reader)
-            try reader.parser.finish()
+            try reader.parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }

@@ -130,7 +130,7 @@ extension WorkflowParser {
                 )
             }
         }
-        for signal in task.signals { spec.depend(onSignal: signal) }
+        for signal in task.signals { spec.addDependency(onSignal: signal) }
         if let group = task.group { spec.group = group }
         if let group = task.afterGroup {
             let policy = task.policy ?? (task.groupTimeoutMilliseconds == nil ? .cancel : .run)

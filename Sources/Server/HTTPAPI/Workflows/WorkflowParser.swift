@@ -74,7 +74,7 @@ struct WorkflowParser {
         do {
             var parser = JSONPullParser(body)
             try readBody(&parser)
-            try parser.finish()
+            try parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }
@@ -132,7 +132,7 @@ struct WorkflowParser {
     // MARK: Top-level fields
 
     private mutating func readBody(_ parser: inout JSONPullParser) throws(JSONError) {
-        let kind = try parser.peek()
+        let kind = try parser.peekValueKind()
         guard kind == .object else {
             try parser.skipValue()
             return reportError("", "must be an object with \"tasks\", got \(kind.name)")
@@ -147,7 +147,7 @@ struct WorkflowParser {
                 reportError(pointer, "must not appear more than once")
                 continue
             }
-            if try parser.peek() == .null {
+            if try parser.peekValueKind() == .null {
                 try parser.skipValue()
                 continue
             }
@@ -222,7 +222,7 @@ struct WorkflowParser {
         try parser.beginArray()
         var isFirst = true
         var position = 0
-        while try parser.nextElement(isFirst: &isFirst) {
+        while try parser.advanceToNextElement(isFirst: &isFirst) {
             defer { position += 1 }
             guard position < Limits.workflowTasks else {
                 try parser.skipValue()
@@ -235,7 +235,7 @@ struct WorkflowParser {
                 continue
             }
             let entry = "\(pointer)/\(position)"
-            guard try parser.peek() == .object else {
+            guard try parser.peekValueKind() == .object else {
                 try parser.skipValue()
                 reportError(entry, "must be an object with \"task_type\"")
                 continue
@@ -282,7 +282,7 @@ struct WorkflowParser {
             guard Self.workflowOnlyFields.contains(key) else {
                 let range = try parser.skipValue()
                 if taskJSON.count > 1 { taskJSON.append(UInt8(ascii: ",")) }
-                taskJSON += JSONWriter.bytes(of: key) + [UInt8(ascii: ":")] + parser.bytes[range]
+                taskJSON += JSONWriter.encodedBytes(of: key) + [UInt8(ascii: ":")] + parser.bytes[range]
                 continue
             }
             guard seenKeys.insert(key).inserted else {
@@ -329,7 +329,7 @@ struct WorkflowParser {
         try reader.parser.beginArray()
         var names: [String] = []
         var isFirst = true
-        while try reader.parser.nextElement(isFirst: &isFirst) {
+        while try reader.parser.advanceToNextElement(isFirst: &isFirst) {
             guard names.count < Limits.dependencies else {
                 try reader.parser.skipValue()
                 if names.count == Limits.dependencies {
@@ -339,7 +339,7 @@ struct WorkflowParser {
                 continue
             }
             let entry = "\(pointer)/\(names.count)"
-            if try reader.parser.peek() == .object {
+            if try reader.parser.peekValueKind() == .object {
                 let signal = try reader.readSignalDependency(entry)
                 if let signal, signals.contains(signal) { reader.reportError(entry, "must not appear more than once") }
                 if let signal { signals.append(signal) }
@@ -354,7 +354,7 @@ struct WorkflowParser {
     }
 
     private func readGatherPolicy(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> Gather? {
-        if try reader.parser.peek() == .number {
+        if try reader.parser.peekValueKind() == .number {
             return try reader.readInteger(pointer, in: 1...Limits.dependencies).map { .some($0) }
         }
         switch try reader.readKeyword(pointer, of: ["all", "any"]) {

@@ -35,8 +35,9 @@ extension Schemas {
             "group": boundedString(
                 "The group that this step belongs to. Use groups for more than 1,000 steps.", upTo: Limits.nameBytes),
             "after_group": boundedString("Wait for all steps in this group.", upTo: Limits.nameBytes),
-            "wait_at_most": seconds(
-                "With `after_group`: stop waiting this many seconds after the step was accepted, and start with the results available.",
+            "wait_at_most": secondsSchema(
+                description:
+                    "With `after_group`: stop waiting this many seconds after the step was accepted, and start with the results available.",
                 upTo: Limits.horizonSeconds),
             "gather": gatherPolicy,
             "compensate": described(
@@ -87,8 +88,9 @@ extension Schemas {
             "idempotency_key": described(
                 key,
                 "Makes the submission safe to repeat. The same request with this key returns the original workflow."),
-            "idempotency_window": seconds(
-                "Seconds to remember the idempotency key. Defaults to one day.", upTo: Limits.horizonSeconds),
+            "idempotency_window": secondsSchema(
+                description: "Seconds to remember the idempotency key. Defaults to one day.",
+                upTo: Limits.horizonSeconds),
         ],
     ]
 

@@ -15,11 +15,11 @@ struct BackupHealth: Sendable {
 
     /// Returns the health of each backup schedule whose home is this node. Paused schedules are omitted, because they are
     /// not expected to make backups.
-    static func all(on queue: isolated OwnedQueue) -> [BackupHealth] {
+    static func forLocalSchedules(on queue: isolated OwnedQueue) -> [BackupHealth] {
         guard let view = queue.view else { return [] }
         let owned = queue.owner.ownedLedgers
         return view.settings.schedules.compactMap { schedule in
-            guard !schedule.isPaused, let home = view.home(ofSchedule: schedule.name), owned.contains(home.id),
+            guard !schedule.isPaused, let home = view.homeLedger(ofSchedule: schedule.name), owned.contains(home.id),
                 schedule.makesBackups
             else { return nil }
             let outcomes = queue.owner.backupOutcomes(of: schedule.name, created: schedule.createdAt, in: home.id)
@@ -52,7 +52,7 @@ struct BackupHealth: Sendable {
 extension [BackupHealth] {
     var metrics: [Metric] {
         func gauge(_ name: String, _ help: String, _ value: (BackupHealth) -> Double) -> Metric {
-            .labeled(name, .gauge, help, by: "schedule", map { ($0.schedule, value($0)) })
+            .labeledMetric(name, .gauge, help, by: "schedule", map { ($0.schedule, value($0)) })
         }
         return [
             gauge("apus_backup_failures", "Scheduled backups that have failed since the last successful one.") {

@@ -57,17 +57,17 @@ struct BackupLines: Sendable {
                 throw .invalid("line \(number)", problem)
             }
         }
-        sortOrderedTasks()
+        sortTasksWithinOrderingKeys()
     }
 
     private static func parseLine(_ bytes: [UInt8], _ range: Range<Int>) throws(JSONError) -> Line {
         // Allow deeper nesting, because a handler may wrap an accepted payload in its result.
         var parser = JSONPullParser(bytes, in: range, maximumDepth: 4 * Limits.jsonDepth + 1)
         var (line, isFirst) = (Line(), true)
-        guard try parser.peek() == .object else { throw parser.syntaxError("expected an object") }
+        guard try parser.peekValueKind() == .object else { throw parser.syntaxError("expected an object") }
         try parser.beginObject()
         while let key = try parser.nextKey(isFirst: &isFirst) {
-            switch (key, try parser.peek()) {
+            switch (key, try parser.peekValueKind()) {
             case ("kind", .string): line.kind = try parser.readString()
             case ("data", .string): line.data = try parser.readString()
             case ("name", .string): line.labels.name = try parser.readString()
@@ -79,7 +79,7 @@ struct BackupLines: Sendable {
             default: try parser.skipValue()
             }
         }
-        try parser.finish()
+        try parser.expectEndOfInput()
         return line
     }
 
@@ -108,15 +108,17 @@ struct BackupLines: Sendable {
         case "key", "task", "workflow", "workflow_end":
             return Self.decodeData(line, epoch) { (reader) throws(WireError) in
                 let (cluster, ledger) = (try reader.readClusterID(), try reader.readLedgerID())
-                let entry = try reader.backupEntry()
+                let entry = try reader.readBackupEntry()
                 if entry.isOpenBackupTask {
                     skippedTasks += 1
                 } else {
                     items.append(
                         Item(entry: entry, cluster: cluster, ledger: ledger, result: line.result.map { bytes[$0] }))
                 }
-                return Self.labelMismatch("queue", line.labels.queue, entry.record?.spec.queue)
-                    ?? Self.labelMismatch("task_type", line.labels.taskType, entry.record?.spec.type)
+                return Self.labelMismatchMessage(
+                    member: "queue", label: line.labels.queue, encoded: entry.record?.spec.queue)
+                    ?? Self.labelMismatchMessage(
+                        member: "task_type", label: line.labels.taskType, encoded: entry.record?.spec.type)
             }
         case let kind? where BackupSetting.kinds.contains(kind):
             return Self.decodeData(line, epoch) { (reader) throws(WireError) in
@@ -124,15 +126,15 @@ struct BackupLines: Sendable {
                     throw .invalid("setting")
                 }
                 settings.append(setting)
-                return Self.labelMismatch("kind", kind, setting.kind)
-                    ?? Self.labelMismatch("name", line.labels.name, setting.name)
+                return Self.labelMismatchMessage(member: "kind", label: kind, encoded: setting.kind)
+                    ?? Self.labelMismatchMessage(member: "name", label: line.labels.name, encoded: setting.name)
             }
         default: return "has a missing or unknown \"kind\"; expected a line from `apus backup` or GET /api/export"
         }
     }
 
     /// Only `data` is restored, so an edited label would be ignored silently.
-    private static func labelMismatch(_ member: String, _ label: String?, _ encoded: String?) -> String? {
+    private static func labelMismatchMessage(member: String, label: String?, encoded: String?) -> String? {
         guard let label, let encoded, label != encoded else { return nil }
         return "has \"\(member)\": \"\(label.prefix(Limits.nameBytes))\", but its \"data\" is for \"\(encoded)\"; "
             + "backup lines cannot be edited, so undo the edit and make the change in the cluster"
@@ -163,7 +165,7 @@ struct BackupLines: Sendable {
 
     /// Sorts the tasks that have an ordering key by their position within the key. Lines are sorted by ID, which can
     /// differ from that order because of clock skew between nodes or after a manual retry.
-    private mutating func sortOrderedTasks() {
+    private mutating func sortTasksWithinOrderingKeys() {
         let positions = items.indices.filter { index in
             guard case .task(let record) = items[index].entry else { return false }
             return record.spec.orderingKey != nil

@@ -28,7 +28,7 @@ struct BackupSetting: Sendable {
     }
 
     /// Returns all settings to back up. Apps come first, because manual settings override app declarations.
-    static func all(of settings: ClusterSettings) -> [BackupSetting] {
+    static func settingsToBackUp(from settings: ClusterSettings) -> [BackupSetting] {
         var operations: [SettingsOperation] = settings.apps.map { app in
             let appSchedules = app.schedules.filter { $0.version > 0 }.compactMap { settings.schedule($0.name) }
             return .app(AppDeclaration(name: app.name, types: app.types, queues: app.queues, schedules: appSchedules))
@@ -54,7 +54,7 @@ struct BackupSetting: Sendable {
 
     /// Returns the operation to apply in a restore. Schedules restart at `now`, so that they do not catch up on the
     /// time since the backup.
-    func operation(pausing: Bool, at now: Timestamp) -> SettingsOperation {
+    func restoreOperation(pausing: Bool, at now: Timestamp) -> SettingsOperation {
         func restarted(_ schedule: ScheduleSettings) -> ScheduleSettings {
             var schedule = schedule
             schedule.since = now

@@ -87,12 +87,12 @@ struct BackupWriter {
         let data = encodeData { [cluster = cursor.cluster] writer in
             writer.writeClusterID(cluster)
             writer.writeLedgerID(ledger)
-            writer.backupEntry(entry)
+            writer.writeBackupEntry(entry)
         }
         // Omit the result if the line would not fit in a restore request.
         let result = result.flatMap { $0.count + data.count + 4096 <= Limits.bodyBytes ? $0 : nil }
         if result == nil, entry.record?.result?.detached != nil { cursor.counts.missingResults &+= 1 }
-        writeLine(countEntry(entry)) { object in
+        writeLine(countEntryAndReturnKind(entry)) { object in
             if case .key(let binding) = entry {
                 object.put(.id, binding.task)
                 object.put(.key, binding.name.key)
@@ -112,7 +112,7 @@ struct BackupWriter {
     }
 
     /// Adds `entry` to the cursor's counts, and returns the `kind` of its line.
-    private mutating func countEntry(_ entry: BackupEntry) -> String {
+    private mutating func countEntryAndReturnKind(_ entry: BackupEntry) -> String {
         switch entry {
         case .key:
             cursor.counts.keys &+= 1
@@ -127,7 +127,7 @@ struct BackupWriter {
         }
     }
 
-    mutating func finish(isLast: Bool) -> BackupPage {
+    mutating func finishPage(isLast: Bool) -> BackupPage {
         cursor.checksum.update(json.bytes[...])
         guard isLast else {
             let next = cursor.text

@@ -27,7 +27,7 @@ extension Call {
             .recognize, from: .members, .ledgerRequest(of: .taskID),
             .optional(.array(of: .taskPresence, upTo: Limits.partCount, "answers")), deferredBy: \.queue
         ) { queue, request, _, reply in
-            queue.handleRecognize(request) { reply(.some($0)) }
+            queue.handleTaskPresenceRequest(request) { reply(.some($0)) }
         }
     }
 
@@ -58,7 +58,9 @@ extension Codec {
         }
     }
 
-    fileprivate static var backupEntry: Codec<BackupEntry> { .init({ $0.backupEntry($1) }, { try $0.backupEntry() }) }
+    fileprivate static var backupEntry: Codec<BackupEntry> {
+        .init({ $0.writeBackupEntry($1) }, { try $0.readBackupEntry() })
+    }
 
     fileprivate static var taskPresence: Codec<TaskPresence> {
         Codec<TaskPresence> { writer, value in
@@ -73,13 +75,14 @@ extension Codec {
         Codec<ExportRequest> { writer, request in
             writer.writeLedgerID(request.ledger)
             writer.writeUInt64(request.view)
-            writer.backupCursor(request.after)
-            writer.backupCursor(request.upTo)
+            writer.writeBackupPosition(request.after)
+            writer.writeBackupPosition(request.upTo)
             writer.writeTaskID(request.newest)
         } _: { reader in
             ExportRequest(
-                ledger: try reader.readLedgerID(), view: try reader.readUInt64(), after: try reader.backupCursor(),
-                upTo: try reader.backupCursor(), newest: try reader.readTaskID())
+                ledger: try reader.readLedgerID(), view: try reader.readUInt64(),
+                after: try reader.readBackupPosition(),
+                upTo: try reader.readBackupPosition(), newest: try reader.readTaskID())
         }
     }
 
@@ -87,11 +90,12 @@ extension Codec {
         let entries = Codec<[BackupEntry]>.array(of: .backupEntry, upTo: Limits.partCount, "entries")
         return Codec<ExportPart> { writer, part in
             entries.write(&writer, part.entries)
-            writer.writeOptional(part.stoppedAt) { $0.backupCursor($1) }
+            writer.writeOptional(part.stoppedAt) { $0.writeBackupPosition($1) }
             writer.writeTaskID(part.newest)
         } _: { reader in
             ExportPart(
-                entries: try entries.read(&reader), stoppedAt: try reader.readBool() ? try reader.backupCursor() : nil,
+                entries: try entries.read(&reader),
+                stoppedAt: try reader.readBool() ? try reader.readBackupPosition() : nil,
                 newest: try reader.readTaskID())
         }
     }
@@ -125,7 +129,7 @@ extension Codec {
 
 // These encodings are stored in backup files, so they must never change.
 extension ByteWriter {
-    mutating func backupEntry(_ entry: BackupEntry) {
+    mutating func writeBackupEntry(_ entry: BackupEntry) {
         switch entry {
         case .key(let binding):
             writeUInt8(1)
@@ -146,7 +150,7 @@ extension ByteWriter {
         }
     }
 
-    mutating func backupCursor(_ position: BackupPosition) {
+    mutating func writeBackupPosition(_ position: BackupPosition) {
         switch position {
         case .key(let shard, let name):
             writeUInt8(1)
@@ -164,7 +168,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    mutating func backupEntry() throws(WireError) -> BackupEntry {
+    mutating func readBackupEntry() throws(WireError) -> BackupEntry {
         let entry: BackupEntry
         switch try readUInt8() {
         case 1: entry = .key(try readKeyBinding())
@@ -180,7 +184,7 @@ extension ByteReader {
         return entry
     }
 
-    mutating func backupCursor() throws(WireError) -> BackupPosition {
+    mutating func readBackupPosition() throws(WireError) -> BackupPosition {
         switch try readUInt8() {
         case 1:
             let shard = KeyShard(rawValue: try readUInt8())

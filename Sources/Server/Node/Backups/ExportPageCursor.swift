@@ -32,7 +32,7 @@ struct ExportPageCursor: Hashable, Sendable {
         var writer = ByteWriter()
         writer.writeClusterID(cluster)
         writer.writeTaskID(newest)
-        writer.backupCursor(position)
+        writer.writeBackupPosition(position)
         writer.writeUInt32(slowestLedger.rawValue)
         for count in [counts.settings, counts.keys, counts.tasks, counts.workflows, counts.missingResults] {
             writer.writeVarint(count)
@@ -52,7 +52,8 @@ extension ExportPageCursor {
         let bytes = stride(from: 0, to: digits.count, by: 2).map { digits[$0] << 4 | digits[$0 + 1] }
         var reader = ByteReader(try ByteReader.verifyingChecksum(bytes), now: .zero)
         self.init(
-            cluster: try reader.readClusterID(), newest: try reader.readTaskID(), position: try reader.backupCursor(),
+            cluster: try reader.readClusterID(), newest: try reader.readTaskID(),
+            position: try reader.readBackupPosition(),
             slowestLedger: LedgerID(try reader.readUInt32()),
             counts: Counts(
                 settings: try reader.readVarint(), keys: try reader.readVarint(), tasks: try reader.readVarint(),

@@ -33,7 +33,7 @@ extension NodeBackupService {
             var newest = TaskID(high: 0, low: 0)
             if !onlySettings {
                 try await requireBackupSupport(in: view)
-                let endPosition = BackupPosition.after(TaskID(high: .max, low: .max))
+                let endPosition = BackupPosition.afterTask(TaskID(high: .max, low: .max))
                 for ledger in view.ledgers {
                     let request = ExportRequest(
                         ledger: ledger.id, view: view.number, after: endPosition, upTo: endPosition, newest: newest)
@@ -44,8 +44,8 @@ extension NodeBackupService {
                 throw .unavailable(await healthService.notReadyReason() ?? "cluster membership is changing; try again")
             }
             var writer = BackupWriter(cluster: view.cluster, newest: newest, epoch: epoch, at: node.timestamp)
-            for setting in BackupSetting.all(of: settings) { writer.add(setting) }
-            return writer.finish(isLast: onlySettings)
+            for setting in BackupSetting.settingsToBackUp(from: settings) { writer.add(setting) }
+            return writer.finishPage(isLast: onlySettings)
         }
     }
 
@@ -56,7 +56,8 @@ extension NodeBackupService {
         let first = view.ledgers.filter { $0.id == cursor.slowestLedger }
         for ledger in first + view.ledgers.filter({ $0.id != cursor.slowestLedger }) {
             let request = ExportRequest(
-                ledger: ledger.id, view: view.number, after: cursor.position, upTo: reached ?? .after(cursor.newest),
+                ledger: ledger.id, view: view.number, after: cursor.position,
+                upTo: reached ?? .afterTask(cursor.newest),
                 newest: cursor.newest)
             let part = try await requestFromPrimary(ledger, .export, request)
             entries += part.entries.map { ($0, ledger.id) }
@@ -77,17 +78,17 @@ extension NodeBackupService {
         for (entry, ledger) in entries {
             let cost = entry.cost + Int(entry.record?.result?.detached?.byteCount ?? 0)
             guard budget.count == 0 || node.now < deadline, budget.reserve(cost) else {
-                return writer.finish(isLast: false)
+                return writer.finishPage(isLast: false)
             }
-            writer.add(entry, of: ledger, result: try await largeResult(of: entry))
+            writer.add(entry, of: ledger, result: try await fetchLargeResult(of: entry))
             writer.cursor.position = entry.position
         }
         if let reached { writer.cursor.position = reached }
-        return writer.finish(isLast: reached == nil)
+        return writer.finishPage(isLast: reached == nil)
     }
 
     /// Fetches the large result of the entry's task. Returns nil if the task has none, or the result is lost.
-    private func largeResult(of entry: BackupEntry) async throws(BackupFailure) -> [UInt8]? {
+    private func fetchLargeResult(of entry: BackupEntry) async throws(BackupFailure) -> [UInt8]? {
         guard let (id, detached) = entry.record?.detachedResult else { return nil }
         switch await largeResults.loadLargeResult(id, detached) {
         case .available(let bytes): return bytes

@@ -37,21 +37,21 @@ extension NodeBackupService {
         // These queues were paused after the backup, perhaps because of the incident that led to the restore.
         let stillPaused = settings.filter { $0.resumesQueue && node.view?.settings.queue($0.name).isPaused == true }
             .map(\.name)
-        func operation(_ setting: BackupSetting) -> SettingsOperation {
-            setting.operation(pausing: options.pausesQueues || stillPaused.contains(setting.name), at: now)
+        func restoreOperation(for setting: BackupSetting) -> SettingsOperation {
+            setting.restoreOperation(pausing: options.pausesQueues || stillPaused.contains(setting.name), at: now)
         }
         var changed: [SettingsOperation] = []
         for setting in settings where setting.kind == "app" {
-            changed += try await applySettingsChanges([operation(setting)])
+            changed += try await applySettingsChanges([restoreOperation(for: setting)])
         }
-        changed += try await applySettingsChanges(settings.filter { $0.kind != "app" }.map(operation))
+        changed += try await applySettingsChanges(settings.filter { $0.kind != "app" }.map(restoreOperation))
         report.settings = changed.count
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
         report.stillPaused = options.pausesQueues ? [] : stillPaused
         report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
         // Use half the limit, because each entry may also refer to its workflow, and all IDs must fit in one request.
         let bound = Bound.backupPart.limited(to: min(node.configuration.tasksPerStep, Limits.partCount / 2))
-        for part in lines.items.parts(within: bound, cost: { $0.entry.cost }) {
+        for part in lines.items.splitIntoBatches(within: bound, cost: { $0.entry.cost }) {
             try await retryingInStableView { (view) async throws(BackupFailure) in
                 try await restoreItems(part, in: view, isForeign: options.isForeign, &report)
             }
@@ -74,7 +74,9 @@ extension NodeBackupService {
         }
         // Dropped: an operation that fails here is also rejected below, where the error is reported.
         let needed = operations.filter { (try? present.applying($0, in: 0)) != present }
-        for part in needed.parts(within: Bound(count: Limits.pendingChanges / 2, bytes: .max), cost: { _ in 0 }) {
+        for part in needed.splitIntoBatches(
+            within: Bound(count: Limits.pendingChanges / 2, bytes: .max), cost: { _ in 0 })
+        {
             let outcomes = await withTaskGroup(of: SettingsOutcome.self) { group in
                 for operation in part { group.addTask { [self] in await settingsService.changeSettings(operation) } }
                 return await group.reduce(into: []) { $0.append($1) }
@@ -97,7 +99,7 @@ extension NodeBackupService {
         for ledger in view.ledgers {
             var entries: [BackupEntry] = []
             for (item, route) in zip(items, routes) where route == ledger.id {
-                entries.append(try await storingLargeResult(item, in: ledger))
+                entries.append(try await storeLargeResult(of: item, in: ledger))
             }
             guard !entries.isEmpty else { continue }
             let request = LedgerRequest(ledger: ledger.id, view: view.number, elements: entries)
@@ -135,23 +137,23 @@ extension NodeBackupService {
         return items.map { item in
             if let id = item.entry.restoredID, !known.insert(id).inserted { return nil }
             guard let shard = item.entry.shard else { return item.entry.position.id.flatMap { holders[$0] } }
-            guard let id = item.entry.restoredID else { return view.home(of: shard)?.id }
+            guard let id = item.entry.restoredID else { return view.homeLedger(of: shard)?.id }
             // Ledger IDs are unique only within a cluster, so a ledger's eviction history applies only in the cluster
             // that made the backup.
             if item.cluster == view.cluster, !isForeign,
-                possiblyEvicted[item.ledger]?.contains(id) == true || view.hasDrained(item.ledger)
+                possiblyEvicted[item.ledger]?.contains(id) == true || view.wasLedgerDeletedAfterDraining(item.ledger)
             {
                 return nil
             }
-            holders[id] = view.home(of: shard)?.id
+            holders[id] = view.homeLedger(of: shard)?.id
             return holders[id]
         }
     }
 
     /// Stores an item's large result in this cluster, and returns the entry with the new holders. The original holders
     /// belong to the exporting cluster.
-    private func storingLargeResult(
-        _ item: BackupLines.Item, in ledger: LedgerAssignment
+    private func storeLargeResult(
+        of item: BackupLines.Item, in ledger: LedgerAssignment
     ) async throws(BackupFailure) -> BackupEntry {
         guard var record = item.entry.record, let (id, original) = record.detachedResult else { return item.entry }
         var detached = original
@@ -177,7 +179,7 @@ extension NodeBackupService {
 extension View {
     /// Returns whether a ledger was deleted because all its tasks had finished. Returns false if the list of lost
     /// ledgers is full, because a lost ledger may then be missing from the list.
-    fileprivate func hasDrained(_ id: LedgerID) -> Bool {
+    fileprivate func wasLedgerDeletedAfterDraining(_ id: LedgerID) -> Bool {
         ledger(id) == nil && id < nextLedger && losses.count < Limits.lostLedgers
             && !losses.contains { $0.ledger == id }
     }

@@ -4,7 +4,9 @@ import ApusTaskLedger
 
 /// Decodes a backup exactly as a restore does, for `apus restore --dry-run`.
 package enum OfflineBackupDecoder: BackupDecoder {
-    package static func add(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents) throws(BackupFailure) {
+    package static func decodeAndCount(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents)
+        throws(BackupFailure)
+    {
         let lines = try BackupLines(lines, epoch: .zero, firstLine: firstLine)
         for setting in lines.settings { contents.settings[setting.kind, default: []].append(setting.name) }
         for item in lines.items {

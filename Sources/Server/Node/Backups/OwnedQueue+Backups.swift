@@ -17,7 +17,9 @@ extension OwnedQueue {
         scheduleTurn()
     }
 
-    func handleRecognize(_ request: LedgerRequest<TaskID>, _ reply: @escaping @Sendable ([TaskPresence]?) -> Void) {
+    func handleTaskPresenceRequest(
+        _ request: LedgerRequest<TaskID>, _ reply: @escaping @Sendable ([TaskPresence]?) -> Void
+    ) {
         let number = commits.nextRequestNumber()
         guard canServeBackupRequests(inView: request.view),
             let known = owner.checkPresence(of: request.elements, in: request.ledger, request: number, at: node.now)
@@ -42,7 +44,7 @@ extension OwnedQueue {
     /// Records the outcome of a scheduled backup in its schedule's ledger, and logs a failure.
     func handleBackupFinished(_ task: TaskRecord) {
         guard let name = task.spec.firing?.schedule, let schedule = view?.settings.schedule(name),
-            let home = view?.home(ofSchedule: name),
+            let home = view?.homeLedger(ofSchedule: name),
             owner.recordBackupOutcome(task, of: name, created: schedule.createdAt, in: home.id, at: node.now)
         else { return }
         scheduleTurn()

@@ -56,7 +56,7 @@ extension Call {
     /// Delivers information that the voters need to plan the next view.
     static var evidence: Call<ViewChangeRequest, Void> {
         .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in
-            views.handleEvidence(evidence)
+            views.handleViewChangeRequest(evidence)
         }
     }
 }

@@ -28,7 +28,7 @@ final class MissingLinks: Sendable {
         }
     }
 
-    func gap(to name: NodeName) -> Gap? { gaps.withLock { $0[name] } }
+    func linkOutage(to name: NodeName) -> Gap? { gaps.withLock { $0[name] } }
 }
 
 extension NodeContext {
@@ -37,7 +37,7 @@ extension NodeContext {
         components.membership.onLoop { $0.members }.compactMap { record in
             guard record.state == .alive, links.peers[record.id.name] == record.id,
                 !links.isLinked(record.id),
-                let gap = links.missing.gap(to: record.id.name),
+                let gap = links.missing.linkOutage(to: record.id.name),
                 now - max(gap.since, record.since) > Limits.missingLinkWarningDelay
             else { return nil }
             return (record.profile, record.id.name, gap)

@@ -67,7 +67,9 @@ struct NodeAdminService: AdminService {
         guard let report = await recoveryReport() else {
             return .unavailable("\(node.name) has not joined a cluster yet")
         }
-        let result = await node.awaitOnLoop { [node] done in node.views.forceView(givingUp: abandoningLedgers, done) }
+        let result = await node.awaitOnLoop { [node] done in
+            node.views.forceView(abandoningLedgers: abandoningLedgers, done)
+        }
         switch result {
         case .success(let view): return .forced(viewNumber: view.number, report)
         case .failure(let rejection):

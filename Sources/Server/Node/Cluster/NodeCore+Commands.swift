@@ -17,7 +17,7 @@ extension NodeCore {
             }
             shared.set(level, for: time)
             context.logger.notice("log level changed", metadata: ["level": "\(level)"])
-        case .dismiss(let process): context.dismiss(process)
+        case .dismiss(let process): context.markPermanentlyGone(process)
         }
         return true
     }

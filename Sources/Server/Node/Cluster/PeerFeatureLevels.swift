@@ -33,5 +33,5 @@ final class PeerFeatureLevels: @unchecked Sendable {
 
     /// Evicts the processes that are no longer members. `HistoryRecorder` calls this before each replication round,
     /// which follows every view change.
-    func retain(only members: Set<NodeID>) { levels = levels.filter { members.contains($0.key) } }
+    func removeProcesses(notIn members: Set<NodeID>) { levels = levels.filter { members.contains($0.key) } }
 }

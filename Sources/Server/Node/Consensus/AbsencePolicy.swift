@@ -14,7 +14,7 @@ struct AbsencePolicy {
         installedAt = startedAt
     }
 
-    mutating func recordInstallation(at now: Instant) { installedAt = now }
+    mutating func recordViewInstalled(at now: Instant) { installedAt = now }
     mutating func recordColdStart() { wasColdStart = true }
 
     /// Returns whether a member that gossip has never reported counts as gone. After a cold start, members get longer to

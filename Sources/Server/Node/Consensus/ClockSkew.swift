@@ -12,11 +12,12 @@ struct ClockSkew {
     ///   - theirs: The voter's time when it responded.
     ///   - mine: This node's current time.
     ///   - trip: The round-trip time of the request. `theirs` is assumed to be half that old.
-    mutating func record(
-        _ theirs: Timestamp, from name: NodeName, mine: Timestamp, after trip: Duration, voters: [NodeName]
+    mutating func recordSample(
+        peerTime theirs: Timestamp, from name: NodeName, localTime: Timestamp, roundTrip trip: Duration,
+        voters: [NodeName]
     ) {
         offsets = offsets.filter { voters.contains($0.key) }
-        let difference = theirs.milliseconds.subtractingReportingOverflow(mine.milliseconds)
+        let difference = theirs.milliseconds.subtractingReportingOverflow(localTime.milliseconds)
         let known = Duration.milliseconds(difference.overflow ? 0 : difference.partialValue) + trip / 2
         // An offset within the round-trip time cannot be measured.
         offsets[name] = known.magnitude > trip + Limits.clockSkewThreshold ? known : .zero

@@ -74,8 +74,9 @@ final class PermitManager: @unchecked Sendable {
                 }
                 recordSuccessionSupport(reply.supportsSuccession, of: process)
                 if let time = reply.time, process != node.identity {
-                    clockSkew.record(
-                        time, from: process.name, mine: node.timestamp, after: node.now - sentAt, voters: voters)
+                    clockSkew.recordSample(
+                        peerTime: time, from: process.name, localTime: node.timestamp, roundTrip: node.now - sentAt,
+                        voters: voters)
                 }
                 handlePermitReply(reply, from: voter.name)
             }
@@ -86,7 +87,7 @@ final class PermitManager: @unchecked Sendable {
         switch reply.verdict {
         case .granted:
             permit.recordGrant(reply.number, by: StoreHolder(name: name, store: reply.disk))
-            updateValidity()
+            updatePermitValidity()
         case .withheld:
             break
         case .outdated(let newest):
@@ -123,12 +124,12 @@ final class PermitManager: @unchecked Sendable {
 
     /// Updates the gate, sets the expiry alarm, and notifies the queue and the slot pool if the permit was gained or
     /// lost.
-    private func updateValidity() {
+    private func updatePermitValidity() {
         let end = permit.expiresAt
         gate.open(until: isDraining ? nil : end)
         node.permit.open(until: end)
         let isValid = isValid
-        if let end, isValid { expiryAlarm.set(for: end, after: end - clock) { [self] in updateValidity() } }
+        if let end, isValid { expiryAlarm.set(for: end, after: end - clock) { [self] in updatePermitValidity() } }
         guard isValid != wasValid else { return }
         wasValid = isValid
         if !isValid, end != nil {
@@ -146,14 +147,14 @@ final class PermitManager: @unchecked Sendable {
             "this node's process was paused; it starts no tasks until a majority of voters responds",
             metadata: ["for": "\(gap)"])
         permit.handlePause()
-        updateValidity()
+        updatePermitValidity()
         requestPermit()
     }
 
     /// Closes the gate permanently. Must be called before any peer learns that this node is draining.
-    func drain() {
+    func stopTaskStartsForDrain() {
         isDraining = true
-        updateValidity()
+        updatePermitValidity()
     }
 
     /// Requests a permit immediately if the node has none, because a voter may be reachable again.
@@ -163,7 +164,7 @@ final class PermitManager: @unchecked Sendable {
     func handleRejoin() {
         gate.invalidatePasses()
         permit.revoke()
-        updateValidity()
+        updatePermitValidity()
     }
 
     // MARK: Views
@@ -182,7 +183,7 @@ final class PermitManager: @unchecked Sendable {
     func handleViewInstalled(_ view: View) {
         self.view = view
         permit.install(view, as: node.identity)
-        updateValidity()
+        updatePermitValidity()
         if !isValid { requestPermit() }
     }
 

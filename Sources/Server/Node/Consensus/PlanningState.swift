@@ -16,13 +16,13 @@ struct PlanningState {
     var evidenceCount: Int { evidence.count }
 
     /// Adds evidence, and returns false if it is a duplicate or exceeds `Limits.evidence`.
-    mutating func add(_ item: ViewChangeRequest) -> Bool {
+    mutating func recordEvidence(_ item: ViewChangeRequest) -> Bool {
         guard !evidence.contains(item), evidence.count < Limits.evidence else { return false }
         evidence.append(item)
         return true
     }
 
-    func addEvidence(to observed: inout Observations) {
+    func copyEvidence(into observed: inout Observations) {
         for item in evidence {
             switch item {
             case .promoteLearner(let request): observed.promotions.append(request)
@@ -36,7 +36,7 @@ struct PlanningState {
     }
 
     /// Returns whether the latest plan is still valid for these inputs, and if so records their version numbers.
-    mutating func reusePlan(for inputs: PlanInputs) -> Bool {
+    mutating func tryReusePlan(for inputs: PlanInputs) -> Bool {
         guard let lastPlan, lastPlan.observed == inputs.observed, lastPlan.basis.hasSameRole(as: inputs.basis) else {
             return false
         }

@@ -20,7 +20,7 @@ struct PositionSurvey {
         positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
     }
 
-    mutating func record(_ new: [ReplicaPosition]) {
+    mutating func recordPositions(_ new: [ReplicaPosition]) {
         updateCount += 1
         for position in new {
             positions.removeAll { $0.ledger == position.ledger && $0.replica == position.replica }
@@ -42,7 +42,7 @@ struct PositionSurvey {
 
     /// Returns the items of `wanted` that have not been requested yet, and sets the deadline if there are any. Each
     /// replica is queried once per view; a late response still counts.
-    mutating func startRequests(_ wanted: [Item], until due: Instant) -> [Item] {
+    mutating func markNewItemsRequested(_ wanted: [Item], until due: Instant) -> [Item] {
         let new = wanted.filter { !requested.contains($0) }
         guard !new.isEmpty else { return [] }
         requested.formUnion(new)
@@ -50,6 +50,6 @@ struct PositionSurvey {
         return new
     }
 
-    func isOver(at now: Instant) -> Bool { due.map { now >= $0 } ?? false }
+    func hasTimedOut(at now: Instant) -> Bool { due.map { now >= $0 } ?? false }
     mutating func end() { due = nil }
 }

@@ -9,7 +9,7 @@ extension ViewDriver {
         if isDataOutdated(in: view) { return stopWithOutdatedData() }
         let previous = lastInstalled
         lastInstalled = view
-        absence.recordInstallation(at: node.now)
+        absence.recordViewInstalled(at: node.now)
         node.settings = view.settings
         node.authenticator.install(view)
         positionSurvey.resetForNewView()
@@ -45,7 +45,7 @@ extension ViewDriver {
         if wasListed, view.member(node.identity) == nil, !node.components.queue.onLoop({ $0.isDraining }) {
             rejoinWithNewGeneration()
         }
-        checkForReplacement()
+        stopIfReplacedByLiveNode()
         tieBreaker.handle(.installed(view, isVoter: agreement.isVoter))
         finishForcedRecovery(with: view)
         propagation.recordDepartures(in: view, after: previous)
@@ -109,14 +109,14 @@ extension ViewDriver {
             "rejoining the cluster as a new instance (generation) of this node",
             metadata: ["generation": "\(generation)"])
         node.identity = identity
-        recordWriter.startNewEpoch()
+        recordWriter.abandonEarlierWrites()
         agreement = ViewAgreement(
             myself: Member(id: identity, profile: node.profile), record: newest, installed: agreement.installed,
-            settings: Self.settings(node.configuration), seed: random.next())
+            settings: Self.agreementSettings(for: node.configuration), seed: random.next())
         node.transport.setIdentity(identity, cluster: newest.view?.cluster)
         node.fence.handleRejoin()
         node.components.queue.onLoop { $0.handleRejoin(as: identity) }
-        node.components.slots.onLoop { $0.releaseUnstarted() }
+        node.components.slots.onLoop { $0.releaseUnstartedLeases() }
         node.components.membership.onLoop { $0.handle(.restart(identity)) }
         handleMembershipChange()
         setTimer()

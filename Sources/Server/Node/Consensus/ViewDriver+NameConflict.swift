@@ -17,7 +17,7 @@ extension ViewDriver {
 
     /// Probes the member that has taken this node's name, and stops this node if that member responds. Otherwise, joins
     /// the cluster. Called once a peer has confirmed that the known view is the newest.
-    func checkForReplacement() {
+    func stopIfReplacedByLiveNode() {
         guard let replacement else { return node.components.membership.onLoop { $0.joinIfDeferred() } }
         guard !isProbingReplacement, !isStopped else { return }
         isProbingReplacement = true
@@ -32,11 +32,11 @@ extension ViewDriver {
             switch result {
             case _ where self.replacement?.id != replacement.id:
                 // A newer view has arrived, so the replacement may have restarted.
-                checkForReplacement()
+                stopIfReplacedByLiveNode()
             case .failure(let error)
             where error != .unreachable(.connectionRefused) && absence.isInGracePeriod(at: node.now):
                 // A packet may have been lost. If the replacement is dead, the majority will choose a view without it.
-                _ = node.scheduler.schedule(after: Limits.viewTick) { self.checkForReplacement() }
+                _ = node.scheduler.schedule(after: Limits.viewTick) { self.stopIfReplacedByLiveNode() }
             case .success, .failure:
                 // The replacement has exited or another process has its address, so the name is free.
                 node.components.membership.onLoop { $0.joinIfDeferred() }

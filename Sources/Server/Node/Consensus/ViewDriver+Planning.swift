@@ -40,8 +40,8 @@ extension ViewDriver {
     }
 
     /// Records evidence about the current view. Evidence is discarded when the view changes.
-    func handleEvidence(_ new: ViewChangeRequest) {
-        if planning.add(new) { replan() }
+    func handleViewChangeRequest(_ new: ViewChangeRequest) {
+        if planning.recordEvidence(new) { replan() }
     }
 
     /// Returns everything that this node has observed about the view, as input for the planner.
@@ -66,7 +66,7 @@ extension ViewDriver {
                 observed.nodes.append(ObservedNode(id: member.id, profile: member.profile, condition: .gone))
             }
         }
-        planning.addEvidence(to: &observed)
+        planning.copyEvidence(into: &observed)
         observed.positions = positionSurvey.positions
         observed.tieMarker = tieBreaker.marker.available
         observed.isTieMarkerLost = tieBreaker.marker.isLost
@@ -96,17 +96,17 @@ extension ViewDriver {
         guard planning.lastPlan?.basis != basis else { return }
         let observed = observations(view)
         let inputs = PlanInputs(basis: basis, observed: observed)
-        if planning.reusePlan(for: inputs) { return }
+        if planning.tryReusePlan(for: inputs) { return }
         // A draining node never forces a view. If the other nodes return after it leaves, they should continue from the
         // last shared view.
         let isForced =
             isConfirmed && !basis.isDraining && node.configuration.onPartition == .survive
-            && ViewPlanner.mayForce(after: view, observed)
+            && ViewPlanner.mayForceView(after: view, observed)
         let wanted =
             isForced
             ? ViewPlanner.replicasToQueryBeforeForcing(view, observed) : ViewPlanner.replicasToQuery(view, observed)
         guard
-            ensurePositions(
+            ensureLogPositionsKnown(
                 of: wanted, timeout: isConfirmed ? Limits.positionSurveyTimeout : Limits.coldPositionSurveyTimeout)
         else {
             // Withdraw the earlier plan, which was made with fewer nodes present and could pass over the replica with
@@ -121,8 +121,8 @@ extension ViewDriver {
                 isForced
                     ? ViewPlanner.forcedView(after: view, observed, salt: planning.salt)
                     : isOverriding
-                        ? ViewPlanner.outbiddingView(agreement.numberToOutbid, after: view, observed)
-                        : ViewPlanner.next(after: view, observed)))
+                        ? ViewPlanner.viewOverridingForcedView(number: agreement.numberToOutbid, after: view, observed)
+                        : ViewPlanner.nextView(after: view, observed)))
     }
 
     private func planBasis(for view: View) -> PlanInputs.Basis {
@@ -138,24 +138,25 @@ extension ViewDriver {
     }
 
     /// Requests any missing log positions. Returns true once all are known or the requests have timed out.
-    func ensurePositions(of wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration) -> Bool {
+    func ensureLogPositionsKnown(of wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration) -> Bool {
         let missing = wanted.map { PositionSurvey.Item(ledger: $0.ledger, replica: $0.replica) }.filter {
             !positionSurvey.hasPosition(of: $0)
         }
-        requestPositions(
-            positionSurvey.startRequests(missing, until: node.now + timeout + node.links.roundTripTimes.longest),
+        requestLogPositions(
+            positionSurvey.markNewItemsRequested(
+                missing, until: node.now + timeout + node.links.roundTripTimes.longest),
             within: timeout)
         let isKnown = missing.allSatisfy { positionSurvey.hasPosition(of: $0) }
-        if isKnown || positionSurvey.isOver(at: node.now) { positionSurvey.end() }
+        if isKnown || positionSurvey.hasTimedOut(at: node.now) { positionSurvey.end() }
         setTimer()
         return positionSurvey.due == nil
     }
 
-    private func requestPositions(_ items: [PositionSurvey.Item], within timeout: Duration) {
+    private func requestLogPositions(_ items: [PositionSurvey.Item], within timeout: Duration) {
         for name in Set(items.map(\.replica.name)).sorted() {
             let ledgers = items.filter { $0.replica.name == name }.map(\.ledger)
             if name == node.name {
-                positionSurvey.record(node.replicas.positions(of: ledgers))
+                positionSurvey.recordPositions(node.replicas.logPositions(of: ledgers))
             } else if let id = node.links.peers[name] {
                 node.rpc.call(.replicaPositions, ledgers, at: id, within: timeout) { [self] result in
                     guard
@@ -166,7 +167,7 @@ extension ViewDriver {
                     else {
                         return
                     }
-                    positionSurvey.record(positions)
+                    positionSurvey.recordPositions(positions)
                     replan()
                     continueForcedRecovery()
                 }

@@ -59,13 +59,13 @@ extension ViewDriver {
     ///
     /// - Parameter givingUp: Whether to proceed if only replicas are missing. Ledgers without a replica are given up,
     ///   and any tasks that other nodes still hold from them are adopted (`Replicas+Orphans`).
-    func forceView(givingUp: Bool, _ completion: @escaping @Sendable (Result<View, ForceRejection>) -> Void) {
+    func forceView(abandoningLedgers: Bool, _ completion: @escaping @Sendable (Result<View, ForceRejection>) -> Void) {
         guard let view else { return completion(.failure(.noView)) }
         guard forcedRecovery == nil else { return completion(.failure(.inProgress)) }
-        if let rejection = reasonNotToForce(after: view, givingUp) { return completion(.failure(rejection)) }
+        if let rejection = reasonNotToForce(after: view, abandoningLedgers) { return completion(.failure(rejection)) }
         probeDeadMembers(of: view) { [self] responder in
             if let responder { return completion(.failure(.deadMemberResponded(responder))) }
-            startForcedRecovery(after: view, givingUp, completion)
+            startForcedRecovery(after: view, abandoningLedgers, completion)
         }
     }
 
@@ -80,7 +80,8 @@ extension ViewDriver {
             node.transport.request(viewRequest, at: member.profile.peer, within: Limits.deadMemberProbeTimeout) {
                 result in
                 // Dropped: a member that does not respond counts as gone.
-                collector.record((try? result.get())?.peer.name == member.id.name ? member : nil)
+                collector.recordProbeResult(
+                    respondingMember: (try? result.get())?.peer.name == member.id.name ? member : nil)
             }
         }
     }
@@ -123,7 +124,7 @@ extension ViewDriver {
         }
         let observed = observations(view)
         let wanted = ViewPlanner.replicasToQueryBeforeForcing(view, observed)
-        guard ensurePositions(of: wanted, timeout: Limits.coldPositionSurveyTimeout) else { return }
+        guard ensureLogPositionsKnown(of: wanted, timeout: Limits.coldPositionSurveyTimeout) else { return }
         guard let forced = ViewPlanner.recoveryView(after: view, observations(view), salt: planning.salt) else {
             return finishForcedRecovery(.failure(.failed("no live node is available to recover the cluster")))
         }
@@ -162,7 +163,7 @@ private final class ProbeCollector: @unchecked Sendable {
         self.completion = completion
     }
 
-    func record(_ member: Member?) {
+    func recordProbeResult(respondingMember member: Member?) {
         awaited -= 1
         guard member != nil || awaited == 0, let completion else { return }
         self.completion = nil

@@ -56,13 +56,13 @@ final class ViewDriver: @unchecked Sendable {
         tieBreaker = RegistryTieBreaker(node, seed: random.next())
         agreement = ViewAgreement(
             myself: Member(id: node.identity, profile: node.profile), record: record,
-            settings: Self.settings(node.configuration), seed: random.next())
+            settings: Self.agreementSettings(for: node.configuration), seed: random.next())
         node.view = view
     }
 
     /// Returns the agreement settings. A node never installs a view of a cluster that has not listed it, because that
     /// would bind it to a cluster that may no longer exist.
-    static func settings(_ configuration: NodeConfiguration) -> ViewAgreement.Settings {
+    static func agreementSettings(for configuration: NodeConfiguration) -> ViewAgreement.Settings {
         ViewAgreement.Settings(joinsFirstView: false, allowsLocalProof: configuration.onPartition == .survive)
     }
 
@@ -70,7 +70,7 @@ final class ViewDriver: @unchecked Sendable {
     var view: View? { agreement.installed }
     /// Returns whether the view has a member with this name. The generation is ignored, because a restarted process is
     /// listed only by the next view.
-    func isListed(_ process: NodeID) -> Bool { agreement.installed?.member(process.name) != nil }
+    func isNameListedInView(_ process: NodeID) -> Bool { agreement.installed?.member(process.name) != nil }
     /// Whether a majority has confirmed that this node's view is current, and that view lists this process.
     var isConfirmed: Bool { agreement.isConfirmed && view?.member(node.identity) != nil }
 
@@ -126,7 +126,7 @@ final class ViewDriver: @unchecked Sendable {
             // Register the cluster even before the view is confirmed, so that a node with an empty data directory does
             // not bootstrap a second cluster.
             node.components.registry.onLoop { $0.handleClusterJoined(view.cluster) }
-            if replacement != nil { checkForReplacement() }
+            if replacement != nil { stopIfReplacedByLiveNode() }
         }
         handleMembershipChange()
         tick()
@@ -152,7 +152,7 @@ final class ViewDriver: @unchecked Sendable {
             fetchMissedView()
             node.maintainClusterKeys()
         }
-        if positionSurvey.isOver(at: node.now) {
+        if positionSurvey.hasTimedOut(at: node.now) {
             positionSurvey.end()
             replan()
             continueForcedRecovery()
@@ -241,7 +241,7 @@ final class ViewDriver: @unchecked Sendable {
             return overrideForcedView(view)
         }
         handle(.received(message))
-        if case .current = message.body { checkForReplacement() }
+        if case .current = message.body { stopIfReplacedByLiveNode() }
     }
 
     /// Handles the view number in a member's gossip: fetches a newer view, and replans if the member's draining flag

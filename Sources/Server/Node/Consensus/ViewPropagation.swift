@@ -52,7 +52,9 @@ final class ViewPropagation: @unchecked Sendable {
 
     /// Returns whether `informed` includes every node that may still act on an earlier view, and whether it includes a
     /// majority of the voters.
-    func progress(of view: View, _ informed: Set<NodeName>) -> (isEverybodyInformed: Bool, isMajorityInformed: Bool) {
+    func propagationProgress(of view: View, informedNodes informed: Set<NodeName>) -> (
+        isEverybodyInformed: Bool, isMajorityInformed: Bool
+    ) {
         let all = Set(view.members.map(\.id.name)).union(former.keys)
         let voters = view.voters.count { informed.contains($0.name) }
         let isAnybodyUnknown = node.now - lastViewGapAt < Limits.fencingDelay

@@ -21,7 +21,7 @@ final class VoterRecordWriter: @unchecked Sendable {
     func stop() { isStopped = true }
 
     /// Discards the completions and retries of all earlier writes. Call this when the agreement is replaced.
-    func startNewEpoch() { epoch += 1 }
+    func abandonEarlierWrites() { epoch += 1 }
 
     /// Writes the record, and calls `done` once it is durable.
     func write(_ record: VoterRecord, _ ticket: UInt64, done: @escaping @Sendable () -> Void) {

@@ -39,7 +39,7 @@ final class BulkDeadLetterChange: @unchecked Sendable {
         let node = queue.node
         let before = progress.done
         queue.setPurging(request.isPurge)
-        queue.owner.changeDeadLetters(
+        queue.owner.retryOrPurgeDeadLetters(
             &progress, isPurge: request.isPurge, at: node.now, timestamp: node.timestamp,
             request: {
                 let number = queue.commits.nextRequestNumber()
@@ -60,7 +60,7 @@ final class BulkDeadLetterChange: @unchecked Sendable {
             return node.scheduler.execute { [self] in queue.onLoop { runStep(on: $0) } }
         }
         let covered = queue.ledgersOwned(since: tally.terms)
-        tally.whenSettled { [progress, reply] isCommitted in
+        tally.whenAllCommitsFinish { [progress, reply] isCommitted in
             var result = DeadLetterChangeReply(
                 changed: UInt64(progress.done), remaining: UInt64(progress.deferred), isCommitted: isCommitted,
                 covered: covered)
@@ -124,7 +124,7 @@ final class BulkCancellation {
         guard isSearchOver else { return false }
         result.stoppedAt = search.stoppedAt
         result.covered = queue.ledgersOwned(since: tally.terms)
-        tally.whenSettled { [result, reply] isCommitted in
+        tally.whenAllCommitsFinish { [result, reply] isCommitted in
             var result = result
             result.isCommitted = isCommitted
             reply(result)
@@ -133,11 +133,15 @@ final class BulkCancellation {
     }
 
     private func findTasks(on queue: isolated OwnedQueue) {
-        isSearchOver = queue.owner.inspector.search(&search) { record in
+        isSearchOver = queue.owner.inspector.advanceTaskSearch(&search) { record in
             guard filter.matches(record, at: tally.startedAt, on: queue), queue.owner.isBulkCancellable(record) else {
                 return nil
             }
-            if isDryRun { result.count(record.lease == nil ? .cancelled : .requested) } else { found.append(record.id) }
+            if isDryRun {
+                result.recordDecision(record.lease == nil ? .cancelled : .requested)
+            } else {
+                found.append(record.id)
+            }
             return nil
         }
     }
@@ -148,7 +152,7 @@ final class BulkCancellation {
             let decision = queue.owner.cancel(
                 id, request: number, timestamp: queue.node.timestamp, into: &queue.effects)
             if decision == .cancelled || decision == .requested { tally.awaitCommit(of: number, on: queue) }
-            result.count(decision)
+            result.recordDecision(decision)
         }
         found = found.dropFirst(Limits.cancelledPerStep)
         queue.scheduleTurn()
@@ -174,7 +178,7 @@ private final class CommitTally: @unchecked Sendable {
     }
 
     /// Calls `done` once no commit is pending, with whether all commits succeeded.
-    func whenSettled(_ done: @escaping (Bool) -> Void) {
+    func whenAllCommitsFinish(_ done: @escaping (Bool) -> Void) {
         self.done = done
         finishIfDone()
     }
@@ -193,7 +197,7 @@ private final class CommitTally: @unchecked Sendable {
 }
 
 extension CancelAllReply {
-    fileprivate mutating func count(_ decision: CancelDecision) {
+    fileprivate mutating func recordDecision(_ decision: CancelDecision) {
         switch decision {
         case .cancelled: cancelled += 1
         case .requested: requested += 1

@@ -31,7 +31,7 @@ struct ErrorMeter: Sendable {
     private mutating func recordFailure(_ failure: ErrorGroup, in queue: String) {
         var failure = failure
         failure.attempts = 1
-        failure.minutes = [ErrorGroup.minute(of: failure.last): 1]
+        failure.minutes = [ErrorGroup.minutesSinceEpoch(of: failure.last): 1]
         let key = Key(group: failure.id, queue: queue)
         guard groups[key]?.add(failure) == nil else { return }
         if groups.count >= Limits.errorGroups {
@@ -46,9 +46,9 @@ struct ErrorMeter: Sendable {
 
     /// Returns the groups that had a failed attempt in the last hour, optionally filtered by queue and task type.
     func recentGroups(at now: Timestamp, queue: String?, taskType: String?) -> [ErrorGroup] {
-        let windowStart = ErrorGroup.minute(of: now) - Int64(Limits.errorMinutes)
+        let windowStart = ErrorGroup.minutesSinceEpoch(of: now) - Int64(Limits.errorMinutes)
         return groups.filter { key, group in
-            ErrorGroup.minute(of: group.last) > windowStart && (queue ?? key.queue) == key.queue
+            ErrorGroup.minutesSinceEpoch(of: group.last) > windowStart && (queue ?? key.queue) == key.queue
                 && (taskType ?? group.taskType) == group.taskType
         }.sorted { ($0.key.group, $0.key.queue) < ($1.key.group, $1.key.queue) }.map(\.value)
     }

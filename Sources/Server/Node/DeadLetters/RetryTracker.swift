@@ -33,7 +33,7 @@ struct RetryTracker: Sendable {
     ///
     /// - Parameter isOwned: returns whether this node still owns a task. Other tasks are omitted, because this node
     ///   will not see them finish.
-    func counts(of number: UInt64, isOwned: (TaskID) -> Bool) -> TaskCounts {
+    func taskCounts(inRetry number: UInt64, isOwned: (TaskID) -> Bool) -> TaskCounts {
         guard let retry = retries.last(where: { $0.number == number }) else { return TaskCounts() }
         var counts = retry.finished
         counts[TaskStatus.pending.rawValue] = UInt64(retry.unfinished.count(where: isOwned))

@@ -42,9 +42,9 @@ extension NodeContext {
     ///   - isLost: Whether the peer closed the connection, as an exiting process does, rather than going silent.
     ///   - isInbound: Whether the link carried the peer's leases, so that no more leases can arrive.
     func reportCrashSuspects(of peer: NodeID, isLost: Bool = false, isInbound: Bool = false) {
-        guard platform.suspects != nil, !isInbound || views.isListed(peer) else { return }
+        guard platform.suspects != nil, !isInbound || views.isNameListedInView(peer) else { return }
         let others = links.peers.values.filter { $0 != peer && links.isLinked($0) }.sorted()
-        if isLost, views.isListed(peer) {
+        if isLost, views.isNameListedInView(peer) {
             updateInvestigation(about: peer) { $0.recordLostLink(peer, awaiting: Set(others + [identity])) }
         }
         let begun =
@@ -60,7 +60,7 @@ extension NodeContext {
     fileprivate func handleCrashReport(_ crashReport: CrashReport, from reporter: NodeID) {
         let subject = crashReport.subject
         platform.suspects?.add(crashReport.digests)
-        if crashReport.isComplete, views.isListed(subject) {
+        if crashReport.isComplete, views.isNameListedInView(subject) {
             updateInvestigation(about: subject) { $0.recordReport(about: subject, from: reporter) }
         }
         guard !crashReport.digests.isEmpty else { return }
@@ -73,7 +73,7 @@ extension NodeContext {
         guard let suspects = platform.suspects else { return }
         var isNew = false
         suspects.updateInvestigations { investigations in
-            isNew = !investigations.contains(subject)
+            isNew = !investigations.isInvestigating(subject)
             change(&investigations)
         }
         guard isNew else { return }

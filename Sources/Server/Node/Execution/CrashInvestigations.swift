@@ -21,7 +21,7 @@ struct CrashInvestigations {
     /// Whether any investigation is still missing a report.
     var isOpen: Bool { investigations.values.contains { $0.awaited?.isSubset(of: $0.reported) == false } }
 
-    func contains(_ subject: NodeID) -> Bool { investigations[subject] != nil }
+    func isInvestigating(_ subject: NodeID) -> Bool { investigations[subject] != nil }
 
     mutating func recordLostLink(_ subject: NodeID, awaiting reporters: Set<NodeID>) {
         for other in Array(investigations.keys) { investigations[other]?.reported.insert(subject) }

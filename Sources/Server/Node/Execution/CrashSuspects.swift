@@ -97,7 +97,7 @@ package final class CrashSuspects: Sendable {
     /// event loop.
     ///
     /// - Returns: False if the message was skipped.
-    func handleMessageIfSafe(_ digest: UInt64, _ body: () throws(WireError) -> Void) throws(WireError) -> Bool {
+    func handleMessageUnlessSuspect(digest: UInt64, _ body: () throws(WireError) -> Void) throws(WireError) -> Bool {
         guard let file else {
             try body()
             return true

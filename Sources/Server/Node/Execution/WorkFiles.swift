@@ -45,7 +45,7 @@ final class WorkFiles: Sendable {
     /// Scans now, and then periodically while the event loop runs.
     func start(on scheduler: any Scheduler) {
         queue.async { [self] in
-            scan(at: Date(), scheduler.now)
+            deleteExpiredFilesAndMeasure(at: Date(), scheduler.now)
             scheduler.execute {
                 _ = scheduler.schedule(after: Limits.workFileInterval) { [weak self] in self?.start(on: scheduler) }
             }
@@ -53,10 +53,10 @@ final class WorkFiles: Sendable {
     }
 
     /// Deletes expired files and measures the remaining ones.
-    func scan(at now: Date, _ instant: Instant) {
+    func deleteExpiredFilesAndMeasure(at now: Date, _ instant: Instant) {
         var sizes = Sizes()
         let mayRemove = isClockSteady(now, instant)
-        let since = age == nil ? now : removalStart(now)
+        let since = age == nil ? now : loadOrCreateRetentionStart(now: now)
         for (index, directory) in Self.directories.enumerated() {
             var removed = 0
             forEachFile(of: "\(path)/\(directory)") { name, file, status in
@@ -97,7 +97,7 @@ final class WorkFiles: Sendable {
         }
     }
 
-    private func removalStart(_ now: Date) -> Date {
+    private func loadOrCreateRetentionStart(now: Date) -> Date {
         let file = "\(path)/\(Self.removalStartFile)"
         var status = stat()
         if stat(file, &status) == 0 { return Date(timeIntervalSince1970: Double(status.st_mtim.tv_sec)) }
@@ -128,7 +128,7 @@ final class WorkFiles: Sendable {
     }
 
     /// Returns a warning if the task files use more disk space than remains free.
-    func warning(for node: NodeName) -> String? {
+    func diskUsageWarning(for node: NodeName) -> String? {
         let sizes = sizes
         let sum = sizes.bytes.reduce(0) { $0 + $1.bytes }
         guard sum > sizes.free else { return nil }

@@ -203,7 +203,7 @@ actor GossipActor {
     }
 
     private func startPushPull(_ id: NodeID) {
-        node.rpc.call(.pushPull, fullState(), at: id, within: .seconds(5)) { [self] result in
+        node.rpc.call(.pushPull, allMemberRecords(), at: id, within: .seconds(5)) { [self] result in
             guard let records = node.valueOrLog(result, at: .request, "the member list will be synchronized later")
             else {
                 return
@@ -215,11 +215,11 @@ actor GossipActor {
     /// Merges a peer's member list and returns this node's list.
     func handlePushPull(_ records: [MemberRecord], from id: NodeID) -> [MemberRecord] {
         handle(.merge(records, from: id))
-        return fullState()
+        return allMemberRecords()
     }
 
     /// Returns all member records. This node's own record is stamped with the current time, even if it has not changed.
-    private func fullState() -> [MemberRecord] {
+    private func allMemberRecords() -> [MemberRecord] {
         var records = machine.fullState()
         if let own = records.firstIndex(where: { $0.id == machine.myself }) { records[own].reportedAt = node.now }
         return records

@@ -23,7 +23,7 @@ struct HistoryEvent: Sendable {
 }
 
 extension HistoryStats {
-    mutating func count(_ event: HistoryEvent.Kind) {
+    mutating func recordEvent(_ event: HistoryEvent.Kind) {
         switch event {
         case .accepted: accepted += 1
         case .started(let wait):

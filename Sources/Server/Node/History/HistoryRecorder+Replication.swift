@@ -28,7 +28,7 @@ extension HistoryRecorder {
             replication.isDue = false
             let members = Set(node.view?.members.map(\.id) ?? []).subtracting([node.identity])
             replication.contacted.formIntersection(members)
-            node.featureLevels.retain(only: members)
+            node.featureLevels.removeProcesses(notIn: members)
             let shared = node.view?.ledgers.filter { $0.isHeld(by: node.name) } ?? []
             let peersToQuery = members.filter { member in
                 !replication.contacted.contains(member) || shared.contains { $0.isHeld(by: member.name) }
@@ -58,7 +58,7 @@ extension HistoryRecorder {
             // Dropped: an unresponsive node is queried again within a minute, and other components report its absence.
             guard case .success(let inventory) = result else { return next() }
             replication.contacted.insert(peer)
-            addMarks(inventory.annotations.all)
+            addAnnotations(inventory.annotations.all)
             let wanted = segmentsToFetch(of: inventory.files, at: peer.name)
             runJob(in: .history, Self.replicationRetryEffect) { [self] in
                 try store.withLock { try $0.filesToFetch(from: wanted) }

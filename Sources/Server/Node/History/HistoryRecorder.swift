@@ -62,7 +62,9 @@ final class HistoryRecorder: @unchecked Sendable {
         writer = Mutex(ArchiveWriter(in: platform.directory, capacity: node.configuration.archiveBytes))
         row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
         for copy in recovered {
-            observe(.entries(copy.id, .held, copy.uncommitted, committed: copy.committed)) { copy.state[$0] }
+            bufferUntilCommitted(.entries(copy.id, .held, copy.uncommitted, committed: copy.committed)) {
+                copy.state[$0]
+            }
         }
     }
 
@@ -90,7 +92,7 @@ final class HistoryRecorder: @unchecked Sendable {
     /// - Parameters:
     ///   - events: The events that the owner counted for the record. Empty on a backup replica.
     ///   - task: Returns a task's state after the record.
-    func observe(_ record: JournalRecord, events: [HistoryEvent] = [], task: (TaskID) -> TaskRecord?) {
+    func bufferUntilCommitted(_ record: JournalRecord, events: [HistoryEvent] = [], task: (TaskID) -> TaskRecord?) {
         switch record {
         case .entries(let ledger, .held, let entries, _):
             guard let last = entries.last?.position.sequence else { return }
@@ -120,14 +122,14 @@ final class HistoryRecorder: @unchecked Sendable {
     /// Applies the buffered data of all committed entries.
     ///
     /// - Parameter sequence: Returns a ledger's commit position, or nil if the caller does not know it.
-    func commit(upTo sequence: (LedgerID) -> UInt64?) {
+    func applyCommittedEntries(upTo sequence: (LedgerID) -> UInt64?) {
         guard uncommitted.values.contains(where: { !$0.isEmpty }) else { return }
         for ledger in uncommitted.keys.sorted() {
-            if let committed = sequence(ledger) { commit(ledger, upTo: committed) }
+            if let committed = sequence(ledger) { applyCommittedEntries(of: ledger, upTo: committed) }
         }
     }
 
-    func commit(_ ledger: LedgerID, upTo committed: UInt64) {
+    func applyCommittedEntries(of ledger: LedgerID, upTo committed: UInt64) {
         while let pending = uncommitted[ledger]?.first, pending.last <= committed {
             uncommitted[ledger]?.removeFirst()
             for event in pending.events { countEvent(event) }
@@ -147,14 +149,14 @@ final class HistoryRecorder: @unchecked Sendable {
     // MARK: History
 
     private func countEvent(_ event: HistoryEvent) {
-        row.updateStats(event.subject) { $0.count(event.kind) }
+        row.updateStats(event.subject) { $0.recordEvent(event.kind) }
         guard case .attemptEnded(let end, let run, let failure) = event.kind else { return }
-        types.add(end, run: run, of: event.subject.taskType)
+        types.recordAttemptEnd(end, runTime: run, ofType: event.subject.taskType)
         guard let failure else { return }
         let cause = ErrorCause(of: failure)
         row.errors.add(
             HistoryErrorCount(
-                group: cause.group(of: event.subject.taskType).rawValue, subject: event.subject,
+                group: cause.errorGroupID(forTaskType: event.subject.taskType).rawValue, subject: event.subject,
                 cause: cause.summaryLine,
                 at: node.timestamp))
     }
@@ -184,30 +186,31 @@ final class HistoryRecorder: @unchecked Sendable {
         let written = completeRow ?? row
         row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
         guard completeRow != nil || !written.stats.isEmpty else { return }
-        runWriteJob(in: .history, "one minute of metrics is missing from the history") { [self] in
+        runWriteJob(in: .history, failureEffect: "one minute of metrics is missing from the history") { [self] in
             try store.withLock { try $0.write(written) }
         }
     }
 
-    func addMarks(_ marks: [HistoryAnnotation]) {
-        runWriteJob(in: .history, "a deploy or failover is missing from the history") { [self] in
+    func addAnnotations(_ marks: [HistoryAnnotation]) {
+        runWriteJob(in: .history, failureEffect: "a deploy or failover is missing from the history") { [self] in
             try store.withLock { try $0.addAnnotations(marks) }
         }
     }
 
     /// Adds a failover annotation. All ledgers taken over from one node in one view count as one failover.
-    func markFailover(from former: NodeName, in view: UInt64) {
+    func addFailoverAnnotation(from former: NodeName, inView view: UInt64) {
         // The text is part of the stored key, by which the marks of different nodes and releases are merged.
         let text = "\(node.name) took over tasks of \(former)"
-        addMarks([HistoryAnnotation(.failover, key: "\(view) \(text)", text: text, at: node.timestamp)])
+        addAnnotations([HistoryAnnotation(.failover, key: "\(view) \(text)", text: text, at: node.timestamp)])
     }
 
     /// Adds a deploy annotation for the version of a worker that requests tasks. Callable from any thread.
-    func markWorkerVersion(version: String, serving types: [String]) {
-        let key = [version] + types.prefix(1)
+    func addDeployAnnotation(workerVersion: String, serving types: [String]) {
+        let key = [workerVersion] + types.prefix(1)
         guard versions.withLock({ $0.count < Limits.historyAnnotations && $0.insert(key).inserted }) else { return }
-        let deploy = HistoryAnnotation(.deploy, key: version, text: version, at: node.timestamp, taskTypes: types)
-        node.scheduler.execute { [self] in addMarks([deploy]) }
+        let deploy = HistoryAnnotation(
+            .deploy, key: workerVersion, text: workerVersion, at: node.timestamp, taskTypes: types)
+        node.scheduler.execute { [self] in addAnnotations([deploy]) }
     }
 
     // MARK: Archive
@@ -229,7 +232,7 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 
     private func writeArchive(_ batch: ArchiveBatch) {
-        runWriteJob(in: .writing, "some tasks are missing from the task archive") { [self] in
+        runWriteJob(in: .writing, failureEffect: "some tasks are missing from the task archive") { [self] in
             try writer.withLock { try $0.write(batch) }
         }
     }
@@ -239,7 +242,7 @@ final class HistoryRecorder: @unchecked Sendable {
     /// Runs a job that writes files. The job is skipped if the disk is full, because the remaining space is reserved
     /// for the outcomes of running tasks.
     private func runWriteJob(
-        in lane: HistoryPlatform.Lane, _ effect: String, _ job: @escaping @Sendable () throws -> Void
+        in lane: HistoryPlatform.Lane, failureEffect effect: String, _ job: @escaping @Sendable () throws -> Void
     ) {
         guard !node.ledgerWriter.isFull else {
             return node.ignore("the disk is full", at: .history, effect, raisesWarning: false)

@@ -83,7 +83,7 @@ struct ClusterWarningBuilder: Sendable {
         statuses.responses.sorted { $0.key < $1.key }.compactMap { name, status in
             guard let keys = status.keys, let share = keys.warningPercent else { return nil }
             return
-                "\(name) has used \(share)% of its capacity for idempotency keys (\(MessageText.count(keys.count, "key"))); at 100% it "
+                "\(name) has used \(share)% of its capacity for idempotency keys (\(MessageText.formatCount(keys.count, "key"))); at 100% it "
                 + "rejects tasks with new keys, which also stops schedules, so shorten idempotency_window or raise "
                 + "--max-queued-bytes"
         }

@@ -19,11 +19,11 @@ final class FailoverHistory: @unchecked Sendable {
     init(_ node: NodeContext) { self.node = node }
 
     /// Records that this node took over a ledger from `previousOwner`.
-    func record(_ record: TaskOwner.FailoverRecord, from previousOwner: NodeName, in view: View) {
+    func recordFailover(_ record: TaskOwner.FailoverRecord, from previousOwner: NodeName, in view: View) {
         func wallClock(_ instant: Instant) -> Timestamp {
             Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - instant).milliseconds)
         }
-        node.history.markFailover(from: previousOwner, in: view.number)
+        node.history.addFailoverAnnotation(from: previousOwner, inView: view.number)
         node.meters.onLoop.failovers += 1
         node.meters.onLoop.recovered += UInt64(record.recovered)
         let member = node.components.membership.onLoop { $0.members.last { $0.id.name == previousOwner } }
@@ -37,7 +37,8 @@ final class FailoverHistory: @unchecked Sendable {
                 progress: Failover.Progress(
                     // The kernel closes the connections of a killed process, so the process was alive until its
                     // connection was lost.
-                    lastContact: [member?.reportedAt, node.links.lossTime(to: previousOwner)].compactMap(\.self).max()
+                    lastContact: [member?.reportedAt, node.links.lastLinkLossTime(to: previousOwner)].compactMap(\.self)
+                        .max()
                         .map(wallClock),
                     detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClock($0.since) },
                     interrupted: UInt64(record.interruptedAttempts))))
@@ -63,7 +64,7 @@ final class FailoverHistory: @unchecked Sendable {
     ///
     /// - Parameter unfinishedCount: returns the number of unfinished tasks in a ledger, or nil if this node does not
     ///   own the ledger in that term.
-    func reports(unfinishedCount: (LedgerID, Term) -> Int?) -> [Failover] {
+    func failoverReports(unfinishedCount: (LedgerID, Term) -> Int?) -> [Failover] {
         all.map { failover in
             var failover = failover
             failover.progress?.remaining = UInt64(unfinishedCount(failover.ledger, failover.term) ?? 0)

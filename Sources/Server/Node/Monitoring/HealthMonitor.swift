@@ -39,7 +39,7 @@ final class HealthMonitor: @unchecked Sendable {
             (.missedSchedule, node.schedules.warnings),
             (.missingLink, node.linkWarnings), (.clusterKey, node.keyWarnings), (.fullResults, results.full),
             (.underReplicatedResults, results.short),
-            (.workFiles, [node.platform.workFiles?.warning(for: node.name)]),
+            (.workFiles, [node.platform.workFiles?.diskUsageWarning(for: node.name)]),
             (
                 .certificate,
                 node.configuration.certificate?().warnings(for: node.name, at: node.scheduler.timestamp) ?? []
@@ -56,13 +56,13 @@ final class HealthMonitor: @unchecked Sendable {
             (.unservedType, unservedTypeWarnings(on: queue)), (.unservedQueue, [unservedQueuesWarning(on: queue)]),
             (.unauthenticatedPeers, [unauthenticatedPeerWarning]),
             (.expiringToken, expiringTokenWarnings(on: queue)),
-            (.failedBackup, BackupHealth.all(on: queue).map(\.warning)),
+            (.failedBackup, BackupHealth.forLocalSchedules(on: queue).map(\.warning)),
             (.repeatedErrors, node.ignored.warnings(at: node.now).map { "\(node.name): \($0)" }),
         ]
     }
 
     /// Logs each kind of warning once when it starts and once when it clears. Called periodically.
-    func logChanges(on queue: isolated OwnedQueue) {
+    func logWarningChanges(on queue: isolated OwnedQueue) {
         // Skip the first interval, because startup problems, such as not having joined yet, usually clear quickly.
         guard let next = nextCheck else { return nextCheck = node.now + Limits.healthWarningInterval }
         guard node.now >= next else { return }
@@ -117,7 +117,7 @@ final class HealthMonitor: @unchecked Sendable {
             .sorted()
         guard let first = unserved.first else { return nil }
         return
-            "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.count(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "
+            "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.formatCount(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "
             + "add the queue to a node's --queues, or start a node without --queues"
     }
 
@@ -127,7 +127,7 @@ final class HealthMonitor: @unchecked Sendable {
             $0.isDeclared && !$0.isDeleted && node.timestamp - $0.at > Limits.firstWorkerGracePeriod
         }
         return declared.filter { queue.owner.mayHaveReadyTasks([$0.name]) }.prefix(Limits.typesPerWarning).map { type in
-            "no worker has served type \"\(type.name)\" since it was declared \(MessageText.duration(node.timestamp - type.at)) ago; "
+            "no worker has served type \"\(type.name)\" since it was declared \(MessageText.formatDuration(node.timestamp - type.at)) ago; "
                 + "start a worker for it, or cancel its tasks if the name is misspelled"
         }
     }

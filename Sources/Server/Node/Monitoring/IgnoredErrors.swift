@@ -43,7 +43,7 @@ final class IgnoredErrors: Sendable {
     ///   - effect: The consequence of the error, and how long it lasts.
     ///   - raisesWarning: Whether `apus status` shows the error if it persists. False if another warning covers the
     ///     problem.
-    func record(_ reason: String, at source: Source, _ effect: String, raisesWarning: Bool, now: Instant) {
+    func recordError(_ reason: String, at source: Source, effect: String, raisesWarning: Bool, now: Instant) {
         let text = "\(reason); \(effect)"
         let unlogged = entries.withLock { entries -> Int? in
             var entry = entries[source] ?? Entry()
@@ -91,7 +91,7 @@ final class IgnoredErrors: Sendable {
 extension NodeContext {
     /// Records a non-fatal error. See `IgnoredErrors`.
     func ignore(_ reason: String, at source: IgnoredErrors.Source, _ effect: String, raisesWarning: Bool = true) {
-        ignored.record(reason, at: source, effect, raisesWarning: raisesWarning, now: now)
+        ignored.recordError(reason, at: source, effect: effect, raisesWarning: raisesWarning, now: now)
     }
 
     /// Returns the value of `result`, or records the error as non-fatal and returns nil.

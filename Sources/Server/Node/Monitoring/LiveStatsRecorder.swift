@@ -61,7 +61,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
             let counters = queue.owner.counters
             (stats.accepted, stats.completed, stats.failed) = (counters.accepted, counters.completed, counters.failed)
             stats.deadLetters = UInt64(queue.owner.inspector.deadLetterSummary.count)
-            stats.queues = queue.owner.longestWaits(upTo: Limits.liveStatsQueues, at: node.now)
+            stats.queues = queue.owner.queuesWithLongestWaits(upTo: Limits.liveStatsQueues, at: node.now)
             stats.ledgers = queue.servedLedgers.map { NodeLiveStats.Ledger(id: $0.id, unfinished: $0.unfinished) }
             stats.failovers = queue.failoverReports.suffix(Limits.liveStatsFailovers)
         }

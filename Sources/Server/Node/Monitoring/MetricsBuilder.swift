@@ -19,7 +19,7 @@ struct MetricsBuilder: Sendable {
         func labeledMetric(_ name: String, _ kind: Metric.Kind, _ help: String, _ value: (TableStats) -> Double)
             -> Metric
         {
-            .labeled(name, kind, help, by: "table", tables.map { ($0.name, value($0)) })
+            .labeledMetric(name, kind, help, by: "table", tables.map { ($0.name, value($0)) })
         }
         return [
             labeledMetric(
@@ -110,7 +110,7 @@ struct MetricsBuilder: Sendable {
 
     private func taskMetrics(_ stats: NodeStats) -> [Metric] {
         [
-            .labeled(
+            .labeledMetric(
                 "apus_tasks_refused_total", .counter, "Task submissions that this node rejected, by reason.",
                 by: "reason", node.meters.rejections.map { ($0.rawValue, Double($1)) }),
             .counter(
@@ -124,7 +124,7 @@ struct MetricsBuilder: Sendable {
                 "apus_tasks_forwarded_total",
                 "Tasks forwarded to another node because this node could not accept them.",
                 node.meters.forwarded.total),
-            .labeled(
+            .labeledMetric(
                 "apus_records_dropped_total", .counter, "Results and dead letters evicted early to free capacity.",
                 by: "kind",
                 [
@@ -162,7 +162,7 @@ struct MetricsBuilder: Sendable {
         let fullyReplicated = mine.count { $0.replicas.count >= Int(view?.settings.copies ?? 1) }
         let unavailable = view?.ledgers.count { !$0.isAvailable(in: view) } ?? 0
         return [
-            .labeled(
+            .labeledMetric(
                 "apus_members", .gauge, "Cluster members as seen by this node, by state.", by: "state",
                 memberCountsByState(stats)),
             .gauge(
@@ -176,7 +176,7 @@ struct MetricsBuilder: Sendable {
                 "apus_unauthenticated",
                 "Whether other machines can connect without a cluster key or without an API token.",
                 stats.cluster.isUnauthenticated),
-            .labeled(
+            .labeledMetric(
                 "apus_ledgers", .gauge,
                 "Ledgers (task partitions) owned by this node: `whole` if fully replicated, otherwise `short`.",
                 by: "copies", [("whole", Double(fullyReplicated)), ("short", Double(mine.count - fullyReplicated))]),
@@ -226,7 +226,7 @@ struct MetricsBuilder: Sendable {
                 "apus_worker_slots_busy", "Tasks owned by this node that are leased to workers.", stats.workers.busy),
             .histogram("apus_journal_sync_seconds", "Time to sync the journal to disk.", stats.storage.syncTimes),
             .gauge("apus_journal_bytes", "Size of the journal on disk.", stats.storage.journal.bytesOnDisk),
-            .labeled(
+            .labeledMetric(
                 "apus_work_bytes", .gauge, "Size of the files that tasks have left in the work directory.",
                 by: "folder",
                 (node.platform.workFiles?.sizes.bytes ?? []).map { ($0.directory, Double($0.bytes)) }),
@@ -251,10 +251,10 @@ struct MetricsBuilder: Sendable {
                 "apus_redis_need_bytes",
                 "Estimated Redis memory for this node's results if tasks keep finishing at the last minute's rate.",
                 stats.registry.memoryEstimate),
-            .labeled(
+            .labeledMetric(
                 "apus_ignored_errors_total", .counter, "Non-fatal errors on this node, by component.", by: "place",
                 node.ignored.counts),
-            .labeled(
+            .labeledMetric(
                 "apus_warnings", .gauge, "Active warnings on this node, by kind. Run `apus status` for details.",
                 by: "kind",
                 HealthWarning.Kind.allCases.map { kind in

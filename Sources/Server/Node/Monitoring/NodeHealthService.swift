@@ -10,7 +10,7 @@ struct NodeHealthService: HealthService {
     func nodeHealth() async -> NodeHealth {
         let members = await components.membership.members
         let queue = components.queue
-        let pending = await queue.load()
+        let pending = await queue.loadDigest()
         let others = members.filter { $0.state.isLiving && $0.id.name != node.name }
         let unready = await notReadyReason()
         let status: NodeHealth.Status =
@@ -40,11 +40,11 @@ struct NodeHealthService: HealthService {
         }.compactMap(\.self)
         let underReplicated = responses.reduce(UInt64(0)) { $0 &+ $1.underReplicated }
         guard underReplicated > 0, responses.contains(where: \.isReady) else {
-            node.startupReadiness.endWait()
+            node.startupReadiness.endRepairWait()
             return nil
         }
         return
-            "the cluster is re-replicating \(MessageText.count(underReplicated, "large result")); \(node.name) accepts tasks, and reports ready "
+            "the cluster is re-replicating \(MessageText.formatCount(underReplicated, "large result")); \(node.name) accepts tasks, and reports ready "
             + "when replication finishes or \(Limits.startupRepairWait.components.seconds / 60) minutes after its start, whichever comes first"
     }
 }

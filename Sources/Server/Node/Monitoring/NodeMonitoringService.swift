@@ -128,7 +128,7 @@ extension NodeContext {
             // A node that died before this process started is not expected to return.
             view?.member(record.id.name) == nil
                 && (now - record.since > Limits.deadNodeGracePeriod || record.reportedAt.map { $0 < startedAt } ?? true
-                    || isDismissed(record.id))
+                    || isMarkedPermanentlyGone(record.id))
                 ? .left : .dead
         case .left: .left
         }

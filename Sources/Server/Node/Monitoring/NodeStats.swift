@@ -66,7 +66,7 @@ struct NodeStats: Sendable {
 extension OwnedQueue {
     func nodeStats() -> NodeStats {
         let components = node.components
-        let (queues, together) = measureQueues()
+        let (queues, together) = meteredQueueStats()
         return NodeStats(
             counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together,
             tables: TableReport(of: self).tables,
@@ -85,31 +85,33 @@ extension OwnedQueue {
             registry: NodeStats.Registry(
                 isConnected: components.registry.onLoop { $0.isConnected },
                 unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
-                memoryEstimate: node.outcomes.memoryEstimate.bytes(at: node.now)),
+                memoryEstimate: node.outcomes.memoryEstimate.estimatedBytes(at: node.now)),
             lateSchedules: node.schedules.lateCount, healthWarnings: node.health.warnings(on: self),
-            workers: workerStats, waiting: owner.waitingTaskCounts(), backups: BackupHealth.all(on: self))
+            workers: workerStats, waiting: owner.waitingTaskCounts(), backups: BackupHealth.forLocalSchedules(on: self))
     }
 
     /// Returns the state of each metered queue, and the number of queues that share the entry `other`.
     ///
     /// The shared entry counts as paused if all of its queues with ready tasks are paused. Its age ignores paused
     /// queues, so that a paused queue does not look stuck.
-    private func measureQueues() -> (queues: [NodeStats.Queue], together: Int) {
+    private func meteredQueueStats() -> (queues: [NodeStats.Queue], together: Int) {
         let settings = view?.settings.queues ?? []
         let paused = Set(settings.lazy.filter(\.isPaused).map(\.name))
         var queues: [NodeStats.Queue] = []
         var ready = (paused: 0, others: 0)
         var together: Set<String> = []
         node.meters.onLoop.tasks.advance(to: node.now)
-        func update(_ index: Int, _ update: (inout NodeStats.Queue) -> Void) {
+        func updateQueueStats(at index: Int, _ update: (inout NodeStats.Queue) -> Void) {
             while queues.count <= index { queues.append(NodeStats.Queue()) }
             update(&queues[index])
         }
         for ledger in owner.ownedLedgers {
-            for (name, counts) in owner.copy(of: ledger)?.state.queues.statusCounts ?? [:] {
+            for (name, counts) in owner.ledgerCopy(of: ledger)?.state.queues.statusCounts ?? [:] {
                 let index = node.meters.onLoop.tasks.queueIndex(of: name, isUsed: counts.contains { $0 > 0 })
                 if index == 0, together.count < Limits.queuesSampledForAge { together.insert(name) }
-                update(index) { queue in for (status, count) in counts.enumerated() { queue.depth[status] += count } }
+                updateQueueStats(at: index) { queue in
+                    for (status, count) in counts.enumerated() { queue.depth[status] += count }
+                }
                 guard counts[Int(TaskStatus.pending.rawValue)] > 0 else { continue }
                 if index == 0 {
                     if paused.contains(name) {
@@ -120,18 +122,18 @@ extension OwnedQueue {
                     // A sample is enough to show a backlog, and there could be a million queues.
                     guard ready.others <= Limits.queuesSampledForAge else { continue }
                 }
-                let age = owner.oldestAge(of: name, at: node.now) ?? .zero
-                update(index) { $0.oldestAge = max($0.oldestAge, age) }
+                let age = owner.oldestReadyTaskAge(inQueue: name, at: node.now) ?? .zero
+                updateQueueStats(at: index) { $0.oldestAge = max($0.oldestAge, age) }
             }
         }
         // Add configured queues that have no tasks yet. This comes last, because a queue with tasks may have evicted an
         // idle one.
         for queue in settings {
             let index = node.meters.onLoop.tasks.queueIndex(of: queue.name, isUsed: false)
-            if index > 0 { update(index) { $0.isPaused = queue.isPaused } }
+            if index > 0 { updateQueueStats(at: index) { $0.isPaused = queue.isPaused } }
         }
-        update(0) { $0.isPaused = ready.paused > 0 && ready.others == 0 }
-        update(node.meters.onLoop.tasks.queues.count - 1) { _ in }  // Dropped: no error; pads the array.
+        updateQueueStats(at: 0) { $0.isPaused = ready.paused > 0 && ready.others == 0 }
+        updateQueueStats(at: node.meters.onLoop.tasks.queues.count - 1) { _ in }  // Dropped: no error; pads the array.
         return (queues, together.count)
     }
 }

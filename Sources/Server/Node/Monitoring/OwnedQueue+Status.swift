@@ -8,12 +8,12 @@ import ApusWire
 
 /// Summarizes the owned tasks and the node for gossip, status reports and the metrics history.
 extension OwnedQueue {
-    func load() -> LoadDigest {
+    func loadDigest() -> LoadDigest {
         LoadDigest(
             ready: UInt32(clamping: owner.readyCount), unfinished: UInt32(clamping: owner.unfinishedCount),
             headPriority: owner.bestPriority?.rawValue ?? 0, isDraining: isDraining,
             freeSlots: UInt16(clamping: node.components.slots.onLoop { $0.freeSlots }),
-            oldestAge: UInt32(clamping: owner.headAge(at: node.now).milliseconds / 100))
+            oldestAge: UInt32(clamping: owner.nextReadyTaskWaitTime(at: node.now).milliseconds / 100))
     }
 
     func status() -> NodeStatus {
@@ -21,7 +21,7 @@ extension OwnedQueue {
         let running = slots.onLoop { $0.running }
         let turns = node.platform.turns()
         var status = NodeStatus(
-            node: node.identity, viewNumber: view?.number ?? 0, viewDigest: view?.digest ?? 0, load: load(),
+            node: node.identity, viewNumber: view?.number ?? 0, viewDigest: view?.digest ?? 0, load: loadDigest(),
             slotCount: UInt32(node.configuration.slots),
             busy: running.map { run in
                 NodeStatus.Slot(
@@ -35,7 +35,7 @@ extension OwnedQueue {
             queues: owner.inspector.statusCountsByQueue().prefix(Limits.reportedQueues).map { depth in
                 NodeStatus.Queue(
                     name: depth.queue, counts: depth.counts.map { UInt64(max(0, $0)) },
-                    oldestAge: owner.oldestAge(of: depth.queue, at: node.now),
+                    oldestAge: owner.oldestReadyTaskAge(inQueue: depth.queue, at: node.now),
                     statistics: owner.statistics(of: depth.queue, at: node.now))
             }, failovers: failoverReports, disk: diskStatus, readiness: readiness, deadLetters: deadLetterStats,
             retention: NodeStatus.Retention(
@@ -62,7 +62,7 @@ extension OwnedQueue {
         status.workerLeases = leasesByWorker
         status.waiting = owner.waitingTaskCounts()
         for (index, ledger) in status.ledgers.enumerated() {
-            status.ledgers[index].counts = owner.copy(of: ledger.id)?.state.counts ?? TaskCounts()
+            status.ledgers[index].counts = owner.ledgerCopy(of: ledger.id)?.state.counts ?? TaskCounts()
         }
         status.featureLevel = Limits.featureLevel
         status.newTypes = node.components.workerRequests.onLoop { $0.newTypes }
@@ -77,7 +77,9 @@ extension OwnedQueue {
     }
 
     var failoverReports: [Failover] {
-        failovers.reports { ledger, term in owner.term(of: ledger) == term ? owner.unfinishedCount(of: ledger) : nil }
+        failovers.failoverReports { ledger, term in
+            owner.term(of: ledger) == term ? owner.unfinishedCount(of: ledger) : nil
+        }
     }
 
     private var diskStatus: NodeStatus.Disk {
@@ -105,7 +107,7 @@ extension OwnedQueue {
     private func typeStats() -> [TypeStats] {
         var running: [String: UInt64] = [:]
         for ledger in owner.ownedLedgers {
-            for id in owner.copy(of: ledger)?.state.leased ?? [] {
+            for id in owner.ledgerCopy(of: ledger)?.state.leased ?? [] {
                 guard let record = owner.task(id), record.lease?.isStarted == true else { continue }
                 running[record.spec.type, default: 0] += 1
             }
@@ -117,7 +119,7 @@ extension OwnedQueue {
     var leasesByWorker: [WorkerLeaseSummary] {
         var runs: [NodeName: [WorkerLeaseSummary.Run]] = [:]
         for ledger in owner.ownedLedgers {
-            for id in owner.copy(of: ledger)?.state.leased ?? [] {
+            for id in owner.ledgerCopy(of: ledger)?.state.leased ?? [] {
                 // Only workers' leases have a duration, so this skips tasks that are leased to nodes.
                 guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil else {
                     continue
@@ -147,16 +149,17 @@ extension OwnedQueue {
     /// Returns the row with the current backlog and paused state of each queue.
     func addingQueueDepths(to counted: HistoryRow) -> HistoryRow {
         var row = counted
-        row.markSampled()
+        row.markWaitingTasksSampled()
         for ledger in owner.ownedLedgers {
-            for (queue, counts) in (owner.copy(of: ledger)?.state.queues.statusCounts ?? [:]).prefix(
+            for (queue, counts) in (owner.ledgerCopy(of: ledger)?.state.queues.statusCounts ?? [:]).prefix(
                 Limits.meteredQueues)
             {
                 let waiting = [TaskStatus.scheduled, .blocked, .pending].reduce(0) { $0 + counts[Int($1.rawValue)] }
                 guard waiting > 0 else { continue }
                 row.updateStats(HistoryRow.Subject(taskType: "", queue: queue)) { stats in
                     stats.waitingMinutes += UInt64(waiting)
-                    stats.longestWait = max(stats.longestWait, owner.oldestAge(of: queue, at: node.now) ?? .zero)
+                    stats.longestWait = max(
+                        stats.longestWait, owner.oldestReadyTaskAge(inQueue: queue, at: node.now) ?? .zero)
                 }
             }
         }
@@ -169,7 +172,7 @@ extension OwnedQueue {
     /// Returns the node's load with the age of the oldest waiting task. The load in gossip considers only tasks that
     /// may start, because peers use it to find work.
     func loadForMonitoring() -> LoadDigest {
-        var load = load()
+        var load = loadDigest()
         load.oldestAge = UInt32(clamping: owner.longestWait(at: node.now).milliseconds / 100)
         return load
     }

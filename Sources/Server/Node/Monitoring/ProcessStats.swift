@@ -8,7 +8,7 @@ enum ProcessStats {
         [
             Metric(
                 "process_cpu_seconds_total", .counter, "Total user and system CPU time of the process.",
-                [Metric.Series([], .number(seconds(CLOCK_PROCESS_CPUTIME_ID)))]),
+                [Metric.Series([], .number(seconds(onClock: CLOCK_PROCESS_CPUTIME_ID)))]),
             .gauge("process_resident_memory_bytes", "Resident memory of the process.", residentBytes),
             .gauge("process_open_fds", "Open file descriptors.", openFiles),
             .gauge("process_max_fds", "Maximum number of open file descriptors.", fileLimit),
@@ -16,7 +16,7 @@ enum ProcessStats {
         ]
     }
 
-    private static func seconds(_ clock: clockid_t) -> Double {
+    private static func seconds(onClock clock: clockid_t) -> Double {
         var time = timespec()
         clock_gettime(clock, &time)
         return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
@@ -55,6 +55,6 @@ enum ProcessStats {
             rest.count > 19, let ticks = Double(rest[19])
         else { return nil }
         let sinceBoot = ticks / Double(sysconf(Int32(_SC_CLK_TCK)))
-        return seconds(CLOCK_REALTIME) - seconds(CLOCK_BOOTTIME) + sinceBoot
+        return seconds(onClock: CLOCK_REALTIME) - seconds(onClock: CLOCK_BOOTTIME) + sinceBoot
     }()
 }

@@ -96,8 +96,9 @@ struct TaskMeter: Sendable {
     /// Counts the events in the records.
     ///
     /// - Parameter task: Returns a task's state after all of these records.
-    mutating func countEntries(_ records: some Sequence<JournalRecord>, at now: Instant, task: (TaskID) -> TaskRecord?)
-    {
+    mutating func countTaskEvents(
+        in records: some Sequence<JournalRecord>, at now: Instant, task: (TaskID) -> TaskRecord?
+    ) {
         advance(to: now)
         // Two parents may finish at once, but their dependent task must count only once.
         var endedByParents: Set<TaskID> = []

@@ -27,7 +27,7 @@ struct TypeMeter: Sendable {
     /// Updates a type's statistics in the current interval. Only the first `Limits.meteredTypes` types of each interval
     /// are measured.
     private mutating func updateStats(_ type: String, _ change: (inout TypeStats) -> Void) {
-        recent?.record { stats in
+        recent?.updateNewestBucket { stats in
             guard stats.count < Limits.meteredTypes || stats[type] != nil else { return }
             change(&stats[type, default: TypeStats(name: type)])
         }

@@ -8,17 +8,17 @@ struct TypeSeries: Sendable {
         var attempts = [UInt64](repeating: 0, count: TaskMeter.AttemptEnd.allCases.count)
         var runs = Histogram(bounds: [0.005, 0.025, 0.1, 0.5, 1, 5, 15, 60, 300, 1800, 7200])
 
-        mutating func add(_ end: TaskMeter.AttemptEnd, run: Duration?) {
+        mutating func recordAttemptEnd(_ end: TaskMeter.AttemptEnd, runTime: Duration?) {
             attempts[end.rawValue] += 1
-            if let run { runs.add(run) }
+            if let runTime { runs.add(runTime) }
         }
     }
 
     private var series = [TaskMeter.other: Series()]  // Bound: `Limits.typesWithMetrics`, plus `other`.
 
-    mutating func add(_ end: TaskMeter.AttemptEnd, run: Duration?, of type: String) {
+    mutating func recordAttemptEnd(_ end: TaskMeter.AttemptEnd, runTime: Duration?, ofType type: String) {
         let hasCapacity = series.count <= Limits.typesWithMetrics || series[type] != nil
-        series[hasCapacity ? type : TaskMeter.other, default: Series()].add(end, run: run)
+        series[hasCapacity ? type : TaskMeter.other, default: Series()].recordAttemptEnd(end, runTime: runTime)
     }
 
     var metrics: [Metric] {

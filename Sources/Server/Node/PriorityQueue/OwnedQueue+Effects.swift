@@ -35,7 +35,7 @@ extension OwnedQueue {
             case .shardsShipped(let ledger, let term, let moves, let view):
                 notifyVoters(.shardsShipped(ShippedShards(ledger: ledger, view: view, term: term, moves: moves)))
             case .drained(let ledger, let term, let view):
-                let counts = owner.copy(of: ledger)?.state.counts ?? TaskCounts()
+                let counts = owner.ledgerCopy(of: ledger)?.state.counts ?? TaskCounts()
                 notifyVoters(.drained(DrainedLedger(ledger: ledger, view: view, term: term, counts: counts)))
             }
         }
@@ -70,10 +70,10 @@ extension OwnedQueue {
 
     /// Reports to the voters that this node cannot read a ledger that the view assigns to it, so that another replica
     /// becomes the primary. This can happen after all nodes have stopped.
-    func reportClosedLedgers(_ view: View) {
+    func reportUnreadableLedgers(_ view: View) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         for ledger in view.ledgers where ledger.primary == me && !ledger.backups.isEmpty {
-            guard node.replicas.isClosed(ledger.id) else { continue }
+            guard node.replicas.isReplicaUnreadable(ledger.id) else { continue }
             notifyVoters(
                 .unreachable(UnreachableBackup(ledger: ledger.id, view: view.number, term: ledger.term, backup: me)))
         }

@@ -112,7 +112,7 @@ extension OwnedQueue {
     var replicaShortage: String? {
         guard placement.hasMinimumReplicas(owner.home, on: self) else {
             return
-                "\(node.name) can store tasks on only \(owner.holders().count) of the \(node.configuration.minCopies) nodes that "
+                "\(node.name) can store tasks on only \(owner.homeLedgerReplicaNodes().count) of the \(node.configuration.minCopies) nodes that "
                 + "--min-replicas requires; start more nodes"
         }
         return placement.awaitsFirstReplicas(on: self)

@@ -10,13 +10,13 @@ extension OwnedQueue {
 
     func submit(_ specs: [TaskSpec]) async -> Result<[AcceptedTask], OwnerRejection> {
         await withCheckedContinuation { continuation in
-            accept(specs, ids: nil) { continuation.resume(returning: $0) }
+            acceptTasks(specs, ids: nil) { continuation.resume(returning: $0) }
         }
     }
 
     /// Accepts tasks into this node's ledger, and calls `done` once they are committed. Fails with `notAnOwner` if the
     /// node cannot own tasks now, and with `unconfirmed` if the commit is uncertain.
-    func accept(
+    func acceptTasks(
         _ specs: [TaskSpec], ids: [TaskID]?, _ done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
         guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else {
@@ -55,7 +55,7 @@ extension OwnedQueue {
     }
 
     func makeReceipts(for ids: some Collection<TaskID>) -> [AcceptedTask] {
-        let holders = owner.holders()
+        let holders = owner.homeLedgerReplicaNodes()
         let wanted = Int(view?.settings.copies ?? 1)
         let durability: AcceptedTask.Durability =
             wanted <= 1 ? .local : holders.count >= wanted ? .replicated : .degraded
@@ -76,15 +76,16 @@ extension OwnedQueue {
     /// Accepts tasks that a full or draining node forwarded, under the IDs that the sender chose.
     func handleForwardedTasks(_ specs: [TaskSpec], ids: [TaskID], _ reply: @escaping @Sendable (ForwardReply?) -> Void)
     {
-        accept(specs, ids: ids) { [self] result in
+        acceptTasks(specs, ids: ids) { [self] result in
             switch result {
             case .success(let tasks): reply(.accepted(tasks.map(\.id), holders: tasks.first?.holders ?? []))
             case .failure(.full):
                 reply(
                     .full(
-                        fitting: UInt32(clamping: capacity(for: specs)),
-                        retryAfter: UInt32(clamping: owner.retryAfter(specs))))
-            case .failure(.queueFull): reply(.queueFull(fitting: UInt32(clamping: owner.countWithinQueueLimits(specs))))
+                        fitting: UInt32(clamping: acceptableTaskCount(of: specs)),
+                        retryAfter: UInt32(clamping: owner.secondsUntilCapacity(for: specs))))
+            case .failure(.queueFull):
+                reply(.queueFull(fitting: UInt32(clamping: owner.prefixLengthWithinQueueLimits(of: specs))))
             case .failure(.diskFull): reply(.diskFull(directory: node.configuration.dataDirectory))
             case .failure(.notAnOwner): reply(.unavailable)
             // The tasks may still be adopted. Sending no reply signals to the caller that the outcome is unknown.
@@ -95,11 +96,11 @@ extension OwnedQueue {
 
     /// Returns how many of these tasks, counted from the first, this node can accept. Returns 0 while the journal is
     /// congested.
-    func capacity(for specs: [TaskSpec]) -> Int {
+    func acceptableTaskCount(of specs: [TaskSpec]) -> Int {
         node.ledgerWriter.isCongested ? 0 : owner.countWithinCapacity(specs)
     }
 
-    func retryAfter(_ specs: [TaskSpec]) -> Int { owner.retryAfter(specs) }
+    func secondsUntilCapacity(for specs: [TaskSpec]) -> Int { owner.secondsUntilCapacity(for: specs) }
 
     /// Generates IDs for tasks that another node's ledger will accept.
     func makeIDs(for ledger: LedgerID, count: Int) -> [TaskID] {
@@ -108,7 +109,7 @@ extension OwnedQueue {
 
     // MARK: Lookup and cancellation
 
-    func lookup(_ id: TaskID, wait limit: Duration, _ reply: @escaping @Sendable (LookupReply) -> Void) {
+    func lookUpTask(_ id: TaskID, wait limit: Duration, _ reply: @escaping @Sendable (LookupReply) -> Void) {
         guard let record = owner.task(id) else {
             if isAuthoritative, owner.hasEvicted(id) { return reply(.evicted) }
             if node.replicas.isRecovering(id) { return reply(.unsettled) }
@@ -121,10 +122,10 @@ extension OwnedQueue {
         }
         let isEnding = !owner.isVisible(record)
         guard isEnding || !record.status.isFinal && limit > .zero else {
-            return reply(.found(owner.withProgress(record)))
+            return reply(.found(owner.recordWithLatestProgress(record)))
         }
-        wait(for: id, atMost: isEnding ? max(limit, Limits.outcomeCommitTimeout) : limit) { [self] latest in
-            reply(latest.map { record in .found(onLoop { $0.owner.withProgress(record) }) } ?? .unsettled)
+        waitForOutcome(of: id, atMost: isEnding ? max(limit, Limits.outcomeCommitTimeout) : limit) { [self] latest in
+            reply(latest.map { record in .found(onLoop { $0.owner.recordWithLatestProgress(record) }) } ?? .unsettled)
         }
     }
 
@@ -139,9 +140,9 @@ extension OwnedQueue {
 
     /// Replies with the task, after waiting for its outcome to commit if it has one. The reply is nil if the task is
     /// not on this node or the commit times out.
-    func whenVisible(_ id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
+    func replyWhenTaskIsVisible(_ id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
         guard let record = owner.task(id), !owner.isVisible(record) else { return reply(owner.task(id)) }
-        wait(for: id, atMost: Limits.outcomeCommitTimeout, reply)
+        waitForOutcome(of: id, atMost: Limits.outcomeCommitTimeout, reply)
     }
 
     func cancel(_ id: TaskID, _ reply: @escaping @Sendable (CancelReply) -> Void) {
@@ -152,10 +153,10 @@ extension OwnedQueue {
         case .cancelled, .requested:
             // If the commit fails, the task has another owner now, so the reply omits the record.
             whenCommitted(number) { isCommitted in
-                if isCommitted { self.whenVisible(id, sendReply) } else { sendReply(nil) }
+                if isCommitted { self.replyWhenTaskIsVisible(id, sendReply) } else { sendReply(nil) }
             }
             scheduleTurn()
-        case .finished, .unknown: whenVisible(id, sendReply)
+        case .finished, .unknown: replyWhenTaskIsVisible(id, sendReply)
         }
     }
 

@@ -40,7 +40,7 @@ extension OwnedQueue {
         parents.resolveSignals(on: self)
         if owner.hasPendingCallbacks { owner.createPendingDeliveries(at: node.now) }
         owner.setFreeSlots(slots.onLoop { $0.freeSlots })
-        claimCredits(for: startCapacity)
+        sendCreditRequests(for: startCapacity)
         var starts: [OwnerEffect] = []
         owner.startReadyTasks(at: node.now, timestamp: node.timestamp, into: &starts)
         for case .start(let assignment) in starts where !slots.runsInline(assignment.spec) {
@@ -66,7 +66,7 @@ extension OwnedQueue {
         thieves.serveThieves(on: self)
         workers.notifyWorkers(on: self)
         // A task that just started may have used its queue's last credit.
-        claimCredits(for: startCapacity)
+        sendCreditRequests(for: startCapacity)
         let ready = owner.readyCount
         flushEntries(copies: true)
         // A ledger without backup replicas can commit immediately, so repeat until no effects remain.
@@ -78,7 +78,7 @@ extension OwnedQueue {
         // A finished task may have unblocked local dependents.
         if owner.readyCount > ready || hasMoreToDecide { scheduleTurn() }
         node.components.slots.onLoop { $0.reportAndSteal() }
-        maintenance.speedUp(on: self)
+        maintenance.shortenIntervalIfBusy(on: self)
     }
 
     /// The number of tasks that could start now in local slots, on thieves or on workers.
@@ -94,9 +94,9 @@ extension OwnedQueue {
     /// entries.
     private func flushEntries(copies: Bool) {
         writeToJournal()
-        owner.flush(isLinked: { node.links.isLinked($0) }, copies: copies, into: &effects)
+        owner.flushToReplicas(isLinked: { node.links.isLinked($0) }, copies: copies, into: &effects)
         owner.applyCommittedActions(into: &effects)
-        node.history.commit { owner.copy(of: $0)?.committed }
+        node.history.applyCommittedEntries { owner.ledgerCopy(of: $0)?.committed }
     }
 
     /// Writes the owner's new records to the journal. Must be called before any other component writes records for the
@@ -127,10 +127,12 @@ extension OwnedQueue {
 
     /// Takes the owner's new journal records, and counts them for the metrics and the history.
     private func takeUnwrittenRecords() -> [JournalRecord] {
-        let records = owner.takeUnwritten()
+        let records = owner.takeUnwrittenJournalRecords()
         for record in records {
-            node.meters.onLoop.tasks.countEntries(CollectionOfOne(record), at: node.now) { owner.task($0) }
-            node.history.observe(record, events: exchange(&node.meters.onLoop.tasks.historyEvents, with: [])) {
+            node.meters.onLoop.tasks.countTaskEvents(in: CollectionOfOne(record), at: node.now) { owner.task($0) }
+            node.history.bufferUntilCommitted(
+                record, events: exchange(&node.meters.onLoop.tasks.historyEvents, with: [])
+            ) {
                 owner.task($0)
             }
         }

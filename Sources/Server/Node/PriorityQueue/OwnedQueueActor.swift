@@ -103,12 +103,12 @@ actor OwnedQueue {
             !isListed
             ? []
             : view.ledgers.filter { ledger in
-                ledger.primary == me && !node.replicas.isClosed(ledger.id)
+                ledger.primary == me && !node.replicas.isReplicaUnreadable(ledger.id)
             }.map {
                 LedgerRole(
                     ledger: $0.id, term: $0.term, backups: $0.backups, isHome: $0.founder == me,
                     retainsOutcomes: remembered.contains($0.id), fencedUntil: node.fence.fencedUntil($0.id),
-                    shards: view.shards(of: $0.id), moves: view.moves(from: $0.id))
+                    shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id))
             }
         let newFailovers = owner.install(
             viewNumber: view.number, roles: roles, members: Set(view.members.map(\.id)),
@@ -129,7 +129,7 @@ actor OwnedQueue {
                     "ledger": "\(failover.ledger)", "term": "\(failover.term)", "from": "\(from)",
                     "open": "\(failover.recovered)",
                 ])
-            failovers.record(failover, from: from, in: view)
+            failovers.recordFailover(failover, from: from, in: view)
         }
         node.schedules.install(view, on: self)
         handleReadinessChange()
@@ -161,7 +161,7 @@ actor OwnedQueue {
     func drain() {
         isDraining = true
         // Stop starting tasks before any peer learns of the drain, because the new primary skips the fencing delay.
-        node.fence.drain()
+        node.fence.stopTaskStartsForDrain()
         node.components.slots.onLoop { $0.drain() }
         maintenance.publishLoad(on: self)
         handleReadinessChange()
@@ -192,7 +192,7 @@ actor OwnedQueue {
         commits.wait(for: request, until: node.now + Limits.commitDeadline, done)
     }
 
-    func wait(for id: TaskID, atMost limit: Duration, _ done: @escaping OutcomeWaiters.Completion) {
+    func waitForOutcome(of id: TaskID, atMost limit: Duration, _ done: @escaping OutcomeWaiters.Completion) {
         outcomeWaiters.wait(for: id, atMost: limit, done) { [self] in
             onLoop { queue in queue.owner.task(id).flatMap { queue.owner.isVisible($0) ? $0 : nil } }
         }
@@ -221,10 +221,10 @@ actor OwnedQueue {
 
     /// Adopts the entries that another replica offers. Replies with true only after the commit, because that replica
     /// may be the last copy.
-    func handleOffer(_ request: OfferRequest, _ reply: @escaping @Sendable (Bool) -> Void) {
+    func handleAdoptionOffer(_ request: OfferRequest, _ reply: @escaping @Sendable (Bool) -> Void) {
         guard owner.term(of: request.ledger) != nil else { return reply(false) }
         let number = commits.nextRequestNumber()
-        owner.adopt(
+        owner.adoptDivergedEntries(
             request.tail, into: request.ledger, from: request.sourceLedger.map { ($0, node.timestamp) },
             request: number,
             at: node.now, effects: &effects)
@@ -235,7 +235,7 @@ actor OwnedQueue {
     func handleOutcomesStored(_ outcomes: [(id: TaskID, token: FencingToken)]) {
         for outcome in outcomes { owner.handleOutcomeStored(outcome.id, under: outcome.token) }
         // Evicting these outcomes creates entries, which are written in the next turn or maintenance run.
-        if hasMoreToDecide { scheduleTurn() } else { maintenance.speedUp(on: self) }
+        if hasMoreToDecide { scheduleTurn() } else { maintenance.shortenIntervalIfBusy(on: self) }
     }
 
     func rewriteOutcomes() {

@@ -19,7 +19,7 @@ final class QueueMaintenance: @unchecked Sendable {
     init(_ node: NodeContext) { self.node = node }
 
     /// The wall clock used for deleting data. It ignores recent forward jumps.
-    var wallClock: Timestamp { stableClock.timestamp(node.timestamp, boottime: node.scheduler.boottime) }
+    var wallClock: Timestamp { stableClock.stabilizedTimestamp(node.timestamp, boottime: node.scheduler.boottime) }
 
     func stop() { timer?.cancel() }
 
@@ -34,14 +34,15 @@ final class QueueMaintenance: @unchecked Sendable {
                 candidates: replicas.alive, suspects: replicas.suspect, successors: queue.placement.successors,
                 // A draining node hands over to a backup replica, so it needs one even with a replica count of 1.
                 copies: max(Int(view.settings.copies), queue.isDraining ? 2 : 1), at: node.now, isLinked: isLinked,
-                roundTripAllowance: { self.node.links.roundTripTimes.allowance(to: $0) }, into: &queue.effects)
+                roundTripAllowance: { self.node.links.roundTripTimes.requestLatencyAllowance(to: $0) },
+                into: &queue.effects)
             queue.demoteDeposedLedgers()
-            queue.reportClosedLedgers(view)
+            queue.reportUnreadableLedgers(view)
             for (holder, attempts) in queue.owner.unverifiedLeasesByHolder() {
                 queue.thieves.verifyLeases(attempts, of: holder, on: queue)
             }
         }
-        node.health.logChanges(on: queue)
+        node.health.logWarningChanges(on: queue)
         queue.commits.failExpired(at: node.now)
         queue.placement.endStartupIfReplicated(on: queue)
         let wallClock = wallClock
@@ -60,7 +61,7 @@ final class QueueMaintenance: @unchecked Sendable {
     }
 
     /// Switches to the short maintenance interval if the node is no longer idle.
-    func speedUp(on queue: isolated OwnedQueue) { if isSlow, !isIdle(queue) { setTimer(on: queue) } }
+    func shortenIntervalIfBusy(on queue: isolated OwnedQueue) { if isSlow, !isIdle(queue) { setTimer(on: queue) } }
 
     private func setTimer(on queue: isolated OwnedQueue) {
         timer?.cancel()
@@ -81,7 +82,7 @@ final class QueueMaintenance: @unchecked Sendable {
     }
 
     func publishLoad(on queue: isolated OwnedQueue) {
-        let load = queue.load()
+        let load = queue.loadDigest()
         guard load != publishedLoad else { return }
         publishedLoad = load
         node.components.membership.onLoop { $0.handle(.loadChanged(load)) }

@@ -35,7 +35,7 @@ final class CreditLender: @unchecked Sendable {
             ledgers: Dictionary(
                 view.ledgers.filter(view.isAvailable).map { ($0.id, $0.term) }, uniquingKeysWith: { first, _ in first }),
             listed: Set(view.ledgers.map(\.id)), members: Set(view.members.map(\.id)), at: node.now, into: &decisions)
-        sendLoans(decisions)
+        sendCreditGrants(decisions)
     }
 
     /// Returns the limits of the queues whose home is this node. Resets the home if a ledger's term changed, because
@@ -45,7 +45,7 @@ final class CreditLender: @unchecked Sendable {
         var rules: [String: QueueHome.Rules] = [:]
         var terms: [LedgerID: Term] = [:]
         for queue in view.settings.queues where queue.rate != nil || queue.concurrency != nil {
-            guard let ledger = view.home(ofQueue: queue.name), ledger.primary == me,
+            guard let ledger = view.homeLedger(ofQueue: queue.name), ledger.primary == me,
                 view.member(node.identity) != nil
             else { continue }
             terms[ledger.id] = ledger.term
@@ -54,13 +54,15 @@ final class CreditLender: @unchecked Sendable {
         if terms != homeTerms {
             // Resetting all queues is acceptable, because term changes are rare and an empty home is only briefly
             // slower.
-            if terms.contains(where: { homeTerms[$0.key] != nil && homeTerms[$0.key] != $0.value }) { clearHome() }
+            if terms.contains(where: { homeTerms[$0.key] != nil && homeTerms[$0.key] != $0.value }) {
+                clearQueueHomeState()
+            }
             homeTerms = terms
         }
         return rules
     }
 
-    private func clearHome() {
+    private func clearQueueHomeState() {
         home.clear()
         for claimant in claimants.keys.sorted(by: { ($0.queue, $0.owner) < ($1.queue, $1.owner) }) {
             guard let waiting = claimants.removeValue(forKey: claimant) else { continue }
@@ -68,7 +70,7 @@ final class CreditLender: @unchecked Sendable {
         }
     }
 
-    func lend(for claim: CreditRequest, to owner: NodeID, _ reply: @escaping Reply) {
+    func grantCredits(for claim: CreditRequest, to owner: NodeID, _ reply: @escaping Reply) {
         let claimant = Claimant(queue: claim.queue, owner: owner)
         if let earlier = claimants[claimant] {
             guard earlier.number < claim.number else {
@@ -79,10 +81,10 @@ final class CreditLender: @unchecked Sendable {
         claimants[claimant] = (claim.number, reply)
         var decisions: [QueueHome.Response] = []
         home.receive(claim, by: owner, at: node.now, into: &decisions)
-        sendLoans(decisions)
+        sendCreditGrants(decisions)
     }
 
-    private func sendLoans(_ decisions: [QueueHome.Response]) {
+    private func sendCreditGrants(_ decisions: [QueueHome.Response]) {
         for decision in decisions {
             let claimant = Claimant(queue: decision.queue, owner: decision.owner)
             guard let waiting = claimants[claimant], waiting.number == decision.grant.number else { continue }
@@ -93,13 +95,13 @@ final class CreditLender: @unchecked Sendable {
         alarm.set(for: due, after: max(due - node.now, .microseconds(100))) { [self] in
             var decisions: [QueueHome.Response] = []
             home.serveAllWaiters(at: node.now, into: &decisions)
-            sendLoans(decisions)
+            sendCreditGrants(decisions)
         }
     }
 }
 
 extension View {
-    func home(ofQueue queue: String) -> LedgerAssignment? {
+    func homeLedger(ofQueue queue: String) -> LedgerAssignment? {
         ledger(shards[Int(KeyShard(of: queue, in: .queue).rawValue)])
     }
 }

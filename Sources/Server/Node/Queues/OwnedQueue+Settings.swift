@@ -19,14 +19,15 @@ extension OwnedQueue {
         let rank = members.firstIndex { $0.id.name == node.name }
         return Dictionary(
             view.settings.queues.map { queue in
-                func share(_ limit: UInt64?) -> Int? {
+                func localShare(ofLimit limit: UInt64?) -> Int? {
                     limit.map(Int.init(clamping:)).map { limit in
                         rank.map { limit / members.count + ($0 < limit % members.count ? 1 : 0) } ?? 0
                     }
                 }
                 let rules = QueueRules(
-                    isPaused: queue.isPaused, weight: queue.weight, maxLength: share(queue.maxLength.map(UInt64.init)),
-                    maxBytes: share(queue.maxBytes), hasRate: queue.rate != nil,
+                    isPaused: queue.isPaused, weight: queue.weight,
+                    maxLength: localShare(ofLimit: queue.maxLength.map(UInt64.init)),
+                    maxBytes: localShare(ofLimit: queue.maxBytes), hasRate: queue.rate != nil,
                     hasConcurrency: queue.concurrency != nil)
                 return (queue.name, rules)
             }, uniquingKeysWith: { first, _ in first })
@@ -55,10 +56,10 @@ extension OwnedQueue {
         _ claim: CreditRequest, from owner: NodeID, _ reply: @escaping @Sendable (CreditGrant) -> Void
     ) {
         guard let view, claim.view == view.number, isAuthoritative, !isDraining,
-            let ledger = view.home(ofQueue: claim.queue),
+            let ledger = view.homeLedger(ofQueue: claim.queue),
             self.owner.term(of: ledger.id) == ledger.term, self.owner.fencedUntil(ledger.id) == nil
         else { return reply(CreditGrant(number: claim.number, credits: 0, shortage: .noHome)) }
-        node.lender.lend(for: claim, to: owner, reply)
+        node.lender.grantCredits(for: claim, to: owner, reply)
     }
 
     // MARK: Claiming credits
@@ -66,13 +67,13 @@ extension OwnedQueue {
     /// Requests credits from the homes of the limited queues that have ready tasks.
     ///
     /// - Parameter spare: The number of tasks that could start now.
-    func claimCredits(for spare: Int) {
+    func sendCreditRequests(for spare: Int) {
         guard let view else { return }
         let sent = node.now
         for var claim in owner.takeCreditRequests(spare: spare, at: sent) {
             claim.view = view.number
             let (queue, number) = (claim.queue, claim.number)
-            guard let ledger = view.home(ofQueue: queue), view.isAvailable(ledger) else {
+            guard let ledger = view.homeLedger(ofQueue: queue), view.isAvailable(ledger) else {
                 owner.receive(nil, of: queue, number: number, sent: sent, at: sent)
                 continue
             }
@@ -85,7 +86,7 @@ extension OwnedQueue {
                     let loan = node.valueOrLog(
                         result, at: .request,
                         "the rate and concurrency limit check for queue \(queue) will be retried")
-                    onLoop { $0.handleCreditLoan(loan, of: queue, number, sent) }
+                    onLoop { $0.handleCreditGrant(loan, of: queue, number, sent) }
                 }
             }
             // Defer a claim to this node itself, because the reply could otherwise arrive in the middle of this turn.
@@ -93,7 +94,7 @@ extension OwnedQueue {
         }
     }
 
-    private func handleCreditLoan(_ loan: CreditGrant?, of queue: String, _ number: UInt64, _ sent: Instant) {
+    private func handleCreditGrant(_ loan: CreditGrant?, of queue: String, _ number: UInt64, _ sent: Instant) {
         owner.receive(loan, of: queue, number: number, sent: sent, at: node.now)
         scheduleTurn()
     }

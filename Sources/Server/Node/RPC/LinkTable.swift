@@ -36,7 +36,7 @@ final class LinkTable: Sendable {
     var peers: [NodeName: NodeID] { state.withLock { $0.peers } }
 
     /// Returns the store ID of the process that currently has this name.
-    func store(of name: NodeName) -> StoreID? { state.withLock { $0.stores[name] } }
+    func storeID(of name: NodeName) -> StoreID? { state.withLock { $0.stores[name] } }
 
     /// Replaces the processes that this node should be linked to, and their store IDs.
     func setPeers(_ peers: [NodeName: NodeID], stores: [NodeName: StoreID]) {
@@ -69,7 +69,7 @@ final class LinkTable: Sendable {
     func unlinkedSince(_ process: NodeID) -> Instant? { state.withLock { $0.unlinked[process] } }
 
     /// Returns when a process with this name last closed its link without a goodbye.
-    func lossTime(to name: NodeName) -> Instant? {
+    func lastLinkLossTime(to name: NodeName) -> Instant? {
         state.withLock { [now = clock.now] in $0.lostLinks.value(of: name, at: now) }
     }
 

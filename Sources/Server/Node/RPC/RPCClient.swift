@@ -111,7 +111,9 @@ struct RPCClient: Sendable {
         _ cost: (Element) -> Int
     ) -> Bool {
         var isSent = true
-        for part in all.parts(within: bound, cost: cost) { isSent = notify(call, Array(part), to: process) && isSent }
+        for part in all.splitIntoBatches(within: bound, cost: cost) {
+            isSent = notify(call, Array(part), to: process) && isSent
+        }
         return isSent
     }
 

@@ -34,7 +34,9 @@ final class RPCDispatcher: PeerDelegate {
             let row = try CallTable.row(of: frame)
             guard isSenderAllowed(peer, for: row) else { return rejectMessage(peer, row.tag, reply) }
             guard let suspects = node.platform.suspects else { return try row.dispatch(frame, node, peer, reply) }
-            let isDispatched = try suspects.handleMessageIfSafe(WorkDigest.compute(frame, from: peer.name)) {
+            let isDispatched = try suspects.handleMessageUnlessSuspect(
+                digest: WorkDigest.compute(frame, from: peer.name)
+            ) {
                 () throws(WireError) in
                 try row.dispatch(frame, node, peer, reply)
             }
@@ -52,8 +54,8 @@ final class RPCDispatcher: PeerDelegate {
     private func isSenderAllowed(_ peer: NodeID, for row: CallTable.Row) -> Bool {
         return switch row.senderPolicy {
         case .anyNode: true
-        case .knownPeers: node.views.isListed(peer) || isKnownPeer(peer)
-        case .members: node.views.isListed(peer) || node.view == nil && isKnownPeer(peer)
+        case .knownPeers: node.views.isNameListedInView(peer) || isKnownPeer(peer)
+        case .members: node.views.isNameListedInView(peer) || node.view == nil && isKnownPeer(peer)
         }
     }
 
@@ -117,12 +119,12 @@ final class RPCDispatcher: PeerDelegate {
         components.membership.onLoop { $0.handle(.connectionLost(peer)) }
     }
 
-    func processGone(_ peer: NodeID) {
+    func peerProcessExited(_ peer: NodeID) {
         node.logger.warning("peer process exited", metadata: ["peer": "\(peer)"])
         components.membership.onLoop { $0.handle(.exitProof(peer)) }
     }
 
-    func peerEvent(_ event: PeerEvent) {
+    func handlePeerEvent(_ event: PeerEvent) {
         switch event {
         case .accepted: node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
         case .acceptedEnded(let peer, let reason):

@@ -86,14 +86,14 @@ extension RPCClient {
     /// - Parameter limit: the timeout, to which an allowance for the network round trip is added.
     func sendRequest(_ frame: Frame, to process: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion)
     {
-        let limit = limit + node.links.roundTripTimes.allowance(to: process.name)
+        let limit = limit + node.links.roundTripTimes.requestLatencyAllowance(to: process.name)
         guard !Self.neverRelayedTags.contains(frame.tag), let relay = relayNode(for: process) else {
             return node.transport.request(frame, to: process, within: limit, completion)
         }
         let message = RelayedMessage(origin: node.identity, target: process, timeout: limit, frame: frame)
         node.transport.request(
             self.encodeFrame(.relayedMessage, .relay, message), to: relay,
-            within: limit + node.links.roundTripTimes.allowance(to: relay.name)
+            within: limit + node.links.roundTripTimes.requestLatencyAllowance(to: relay.name)
         ) { [self] result in
             completion(result.flatMap(unwrapRelayedReply))
         }
@@ -108,7 +108,7 @@ extension RPCClient {
         let message = RelayedMessage(origin: node.identity, target: process, timeout: nil, frame: frame)
         node.transport.request(
             self.encodeFrame(.relayedMessage, .relay, message), to: relay,
-            within: Limits.relayDelay + node.links.roundTripTimes.allowance(to: relay.name)
+            within: Limits.relayDelay + node.links.roundTripTimes.requestLatencyAllowance(to: relay.name)
         ) {
             [self] result in
             _ = node.valueOrLog(result, at: .request, "a message relayed to \(process.name) may have been lost")
@@ -137,7 +137,8 @@ extension RPCClient {
                 .frame)
         }
         let timeout =
-            message.timeout ?? Limits.relayDelay + node.links.roundTripTimes.allowance(to: message.target.name)
+            message.timeout ?? Limits.relayDelay
+            + node.links.roundTripTimes.requestLatencyAllowance(to: message.target.name)
         let limit = min(timeout, Limits.maximumRelayTimeout)
         node.transport.request(encodeFrame(.relayedMessage, .relay, message), to: message.target, within: limit) {
             [self] result in

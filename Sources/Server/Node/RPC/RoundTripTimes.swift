@@ -3,7 +3,7 @@ import Synchronization
 
 /// The recent round-trip time to each peer, as measured by gossip.
 ///
-/// A request's timeout is the peer's processing time plus the network `allowance`, so the same timeouts work within a
+/// A request's timeout is the peer's processing time plus the network `requestLatencyAllowance`, so the same timeouts work within a
 /// data center and between continents.
 final class RoundTripTimes: Sendable {
     /// Round trips allowed for one request and its response. Large messages need more than one because of TCP slow
@@ -22,7 +22,7 @@ final class RoundTripTimes: Sendable {
     }
 
     func roundTrip(to name: NodeName) -> Duration { roundTrips.withLock { $0[name] ?? .zero } }
-    func allowance(to name: NodeName) -> Duration { roundTrip(to: name) * Self.tripsPerRequest }
+    func requestLatencyAllowance(to name: NodeName) -> Duration { roundTrip(to: name) * Self.tripsPerRequest }
     /// The longest round-trip time, for requests whose recipient is not yet known.
     var longest: Duration { roundTrips.withLock { $0.values.max() ?? .zero } }
     var longestAllowance: Duration { longest * Self.tripsPerRequest }

@@ -36,7 +36,7 @@ final class OutcomeWriter: @unchecked Sendable {
     /// Whether outcomes remain to be written, not counting those whose result is unavailable.
     var hasMore: Bool { !waiting.isEmpty || !incompleteWorkflows.isEmpty }
 
-    func retryDeferred() {
+    func retryDeferredWrites() {
         waiting.requeue(incompleteWorkflows + awaitingResult)
         (incompleteWorkflows, awaitingResult) = ([], [])
         writeQueued()
@@ -124,11 +124,11 @@ final class OutcomeWriter: @unchecked Sendable {
         let now = node.components.queue.onLoop { $0.maintenance.wallClock }
         let age = max(0, record.finishedAt.map { (now - $0).milliseconds } ?? 0)
         let stored = StoredResult(
-            id: id, token: token, document: document(record, result, cluster),
+            id: id, token: token, document: encodeTaskDocument(record, result, cluster),
             ttl: .milliseconds(max(1, Int64(clamping: record.spec.resultTTL) - age)))
         node.registry.writeResult(stored) { [self] outcome in
             if case .success(.written) = outcome {
-                memoryEstimate.record(stored.document.count, for: stored.ttl, at: node.now)
+                memoryEstimate.recordWrite(byteCount: stored.document.count, ttl: stored.ttl, at: node.now)
             }
             handleWriteResult(id, token, outcome)
         }
@@ -139,7 +139,7 @@ final class OutcomeWriter: @unchecked Sendable {
         node.components.registry.onLoop { $0.recordWriteResult(.result, result.map { _ in true }) }
         switch result {
         case .success:
-            if written.isEmpty { node.scheduler.execute { [self] in reportWritten() } }
+            if written.isEmpty { node.scheduler.execute { [self] in reportWrittenOutcomes() } }
             written.append((id, token))
         case .failure(let error):
             waiting.requeue([id])
@@ -154,14 +154,14 @@ final class OutcomeWriter: @unchecked Sendable {
         scheduleWrite()
     }
 
-    private func reportWritten() {
+    private func reportWrittenOutcomes() {
         let outcomes = written
         written.removeAll()
         node.components.queue.onLoop { $0.handleOutcomesStored(outcomes) }
     }
 
     /// Returns the document that `GET /api/tasks/{id}` would return, with the cluster ID as its first field.
-    private func document(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) -> [UInt8] {
+    private func encodeTaskDocument(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) -> [UInt8] {
         let view = node.view
         var snapshot = TaskSnapshot(record, owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
         // A result in the registry is either inline or lost, never detached.
@@ -176,16 +176,17 @@ final class OutcomeWriter: @unchecked Sendable {
         else {
             let size = 1024 + record.cost + (result?.byteCount ?? 0)
             let complete =
-                documentPrefix(cluster) + JSONWriter.bytes(of: TaskDocument(snapshot), reserving: size).dropFirst()
+                documentPrefix(cluster)
+                + JSONWriter.encodedBytes(of: TaskDocument(snapshot), reserving: size).dropFirst()
             guard complete.count > Limits.registryDocumentBytes else { return complete }
             // Drop the payload in favor of the result. Earlier releases accepted payloads that leave no space for it.
             snapshot.spec.payload = Array("null".utf8)
-            return documentPrefix(cluster) + JSONWriter.bytes(of: TaskDocument(snapshot)).dropFirst()
+            return documentPrefix(cluster) + JSONWriter.encodedBytes(of: TaskDocument(snapshot)).dropFirst()
         }
         let document = WorkflowDocument(workflow)
-        let complete = documentPrefix(cluster) + JSONWriter.bytes(of: document, reserving: 4096).dropFirst()
+        let complete = documentPrefix(cluster) + JSONWriter.encodedBytes(of: document, reserving: 4096).dropFirst()
         return complete.count > Limits.registryDocumentBytes
-            ? documentPrefix(cluster) + JSONWriter.bytes(of: document.withoutEdges).dropFirst() : complete
+            ? documentPrefix(cluster) + JSONWriter.encodedBytes(of: document.withoutEdges).dropFirst() : complete
     }
 
     private func documentPrefix(_ cluster: ClusterID) -> [UInt8] { Array("{\"cluster\":\"\(cluster)\",".utf8) }

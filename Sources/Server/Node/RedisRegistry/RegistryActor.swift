@@ -103,7 +103,7 @@ actor RegistryActor {
     // MARK: Discovery
 
     private func fetchClusterID() {
-        node.registry.clusterID { [node] result in
+        node.registry.fetchClusterID { [node] result in
             let cluster =
                 node.valueOrLog(
                     result, at: .registry,
@@ -119,7 +119,7 @@ actor RegistryActor {
         discoverMembers()
         bootstrap.bootstrapIfNeeded()
         bootstrap.logAwaitedCluster()
-        outcomes.retryDeferred()
+        outcomes.retryDeferredWrites()
         timer = node.scheduler.schedule(after: cluster == nil ? .milliseconds(250) : Limits.registryInterval) {
             [self] in
             onLoop { $0.runMaintenance() }
@@ -150,7 +150,7 @@ actor RegistryActor {
 
     private func discoverMembers() {
         guard node.registry.isConnected else { return }
-        node.registry.members { [self] result in onLoop { $0.handleMemberListing(result) } }
+        node.registry.listMembers { [self] result in onLoop { $0.handleMemberListing(result) } }
     }
 
     private func handleMemberListing(_ result: Result<MemberListing, RegistryError>) {

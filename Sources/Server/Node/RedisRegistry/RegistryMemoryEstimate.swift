@@ -6,12 +6,12 @@ struct RegistryMemoryEstimate: Sendable {
     /// The sum of size times TTL, in byte-seconds.
     private var recent: SlidingWindow<Double>?
 
-    mutating func record(_ byteCount: Int, for ttl: Duration, at now: Instant) {
+    mutating func recordWrite(byteCount: Int, ttl: Duration, at now: Instant) {
         if recent == nil { recent = SlidingWindow(start: now, empty: 0) }
-        recent?.record(at: now) { $0 += Double(byteCount + Limits.registryOverhead) * ttl.secondsValue }
+        recent?.updateCurrentBucket(at: now) { $0 += Double(byteCount + Limits.registryOverhead) * ttl.secondsValue }
     }
 
-    func bytes(at now: Instant) -> Double {
+    func estimatedBytes(at now: Instant) -> Double {
         guard let (parts, span) = recent?.snapshot(at: now) else { return 0 }
         return parts.reduce(0, +) / max(span.secondsValue, 10)
     }

@@ -25,7 +25,7 @@ extension Call {
     /// them.
     static var offerEntries: Call<OfferRequest, Bool> {
         .init(.offer, from: .members, .offerRequest, .bool, deferredBy: \.queue) { queue, offer, _, reply in
-            queue.handleOffer(offer, reply)
+            queue.handleAdoptionOffer(offer, reply)
         }
     }
 
@@ -34,7 +34,7 @@ extension Call {
         .init(
             .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, "ledgers"),
             .array(of: .replicaPosition, upTo: Limits.ledgers, "positions"), in: \.replicas
-        ) { replicas, ledgers, _ in replicas.positions(of: ledgers) }
+        ) { replicas, ledgers, _ in replicas.logPositions(of: ledgers) }
     }
 
     /// Transfers keys from their old home to their new home. The reply is true once the keys are bound there.

@@ -42,13 +42,14 @@ final class ReplicaPlacement: @unchecked Sendable {
         if let cached, cached.view == view.number, cached.version == version { return cached }
         var copies: [NodeName: Int] = [:]
         for ledger in view.ledgers { for replica in ledger.replicas { copies[replica.name, default: 0] += 1 } }
-        func holders(_ state: MemberState) -> [StoreHolder] {
+        func candidateHolders(inState state: MemberState) -> [StoreHolder] {
             view.members.filter { member in
                 members.contains { $0.id == member.id && $0.state == state && !$0.load.isDraining }
             }.map(\.replica).sorted { (copies[$0.name, default: 0], $0.name) < (copies[$1.name, default: 0], $1.name) }
         }
         let found = Candidates(
-            view: view.number, version: version, alive: holders(.alive), suspect: holders(.suspect))
+            view: view.number, version: version, alive: candidateHolders(inState: .alive),
+            suspect: candidateHolders(inState: .suspect))
         cached = found
         return found
     }
@@ -59,7 +60,7 @@ final class ReplicaPlacement: @unchecked Sendable {
 
     func hasMinimumReplicas(_ ledger: LedgerID?, on queue: isolated OwnedQueue) -> Bool {
         node.configuration.minCopies <= 1
-            || ledger.map { queue.owner.holders(of: $0).count >= node.configuration.minCopies } ?? true
+            || ledger.map { queue.owner.replicaNodes(of: $0).count >= node.configuration.minCopies } ?? true
     }
 
     func awaitsFirstReplicas(on queue: isolated OwnedQueue) -> Bool {
@@ -70,12 +71,14 @@ final class ReplicaPlacement: @unchecked Sendable {
         let available = node.components.membership.onLoop { $0.members }.count {
             $0.state == .alive && !$0.load.isDraining
         }
-        return queue.owner.holders().count < min(Int(view.settings.copies), available)
+        return queue.owner.homeLedgerReplicaNodes().count < min(Int(view.settings.copies), available)
     }
 
     func endStartupIfReplicated(on queue: isolated OwnedQueue) {
         guard let deadline = startupDeadline, let view = queue.view else { return }
-        if deadline <= node.now || queue.owner.holders().count >= Int(view.settings.copies) { startupDeadline = nil }
+        if deadline <= node.now || queue.owner.homeLedgerReplicaNodes().count >= Int(view.settings.copies) {
+            startupDeadline = nil
+        }
     }
 
     /// Waits for the commit of a submission, like `whenCommitted`. `done` receives false if the tasks ended up with

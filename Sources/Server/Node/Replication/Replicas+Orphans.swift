@@ -32,9 +32,10 @@ extension Replicas {
     private func isStranded(_ id: LedgerID, _ view: View) -> Bool {
         guard let copy = replicas[id]?.copy else { return false }
         guard let ledger = view.ledger(id) else {
-            return view.losses.contains { $0.ledger == id } || Self.isForced(copy.highestTerm, after: copy.last.term)
+            return view.losses.contains { $0.ledger == id }
+                || Self.hasForcedView(before: copy.highestTerm, after: copy.last.term)
         }
-        return !ledger.isHeld(by: node.name) && Self.isForced(ledger.term, after: lastTerm(of: copy))
+        return !ledger.isHeld(by: node.name) && Self.hasForcedView(before: ledger.term, after: lastTerm(of: copy))
     }
 
     /// Returns the last term in which the ledger is known to have held everything in the local replica.
@@ -44,14 +45,14 @@ extension Replicas {
 
     /// Returns whether a forced view lies between two terms of a ledger. The threshold is below a full jump, to detect
     /// two views that were forced concurrently, and above any plausible number of failovers.
-    private static func isForced(_ term: Term, after other: Term) -> Bool {
+    private static func hasForcedView(before term: Term, after other: Term) -> Bool {
         term.rawValue >= other.rawValue &+ Limits.forcedFailoverTermGap
     }
 
     /// Marks the replicas that a forced view omits as orphaned. Such a view lists no ledger that was created after its
     /// predecessor. The mark is a term that the ledger never had, and is journaled in case this process exits before
     /// the tasks are adopted.
-    func markUnlisted(by view: View, after previous: View?) {
+    func markUnlistedReplicasOrphaned(by view: View, after previous: View?) {
         guard let previous, view.number >= previous.number &+ Limits.forcedFailoverTermGap else { return }
         var records: [JournalRecord] = []
         for id in replicas.keys.sorted() where view.ledger(id) == nil {
@@ -64,7 +65,8 @@ extension Replicas {
     /// Returns whether the local replica must be offered before it follows `term`, but the view that triggers the offer
     /// has not arrived yet.
     func awaitsView(_ id: LedgerID, from term: Term) -> Bool {
-        guard let copy = replicas[id]?.copy, !copy.state.tasks.isEmpty, Self.isForced(term, after: lastTerm(of: copy))
+        guard let copy = replicas[id]?.copy, !copy.state.tasks.isEmpty,
+            Self.hasForcedView(before: term, after: lastTerm(of: copy))
         else {
             return false
         }
@@ -82,7 +84,7 @@ extension Replicas {
         }
         var parts: [LedgerID: [LedgerEntry]] = [:]
         for item in items {
-            guard let successor = successor(of: item, view) else { return retryOrphanOffer(id) }
+            guard let successor = adoptingLedger(for: item, view) else { return retryOrphanOffer(id) }
             parts[successor, default: []] += item.events.map { LedgerEntry(position: copy.last, event: $0) }
         }
         // Send the requests only if all primaries are known, so that a part is not retried for several reasons at once.
@@ -128,7 +130,9 @@ extension Replicas {
     private func finishOrphanRecovery(_ id: LedgerID) {
         orphans[id] = nil
         pendingOffers.remove(id)
-        guard let view, let ledger = view.ledger(id), mayBeNeeded(ledger, view) else { return drop(id) }
+        guard let view, let ledger = view.ledger(id), mayPrimaryNeedReplica(ledger, view) else {
+            return dropReplica(id)
+        }
         reconciled[id] = ledger.term
     }
 
@@ -139,8 +143,8 @@ extension Replicas {
 
     /// Returns the ledger that should adopt the task. The ledger that originally accepted the task is preferred,
     /// because it may still hold it. Otherwise, the task's shard decides, so that all nodes choose the same ledger.
-    private func successor(of item: OrphanedCopy.Item, _ view: View) -> LedgerID? {
+    private func adoptingLedger(for item: OrphanedCopy.Item, _ view: View) -> LedgerID? {
         view.ledgers.first { TaskID.tag(of: $0.id) == item.id.ledgerTag }?.id
-            ?? view.home(of: OrphanedCopy.shard(of: item.id, item.spec))?.id
+            ?? view.homeLedger(of: OrphanedCopy.adoptingShard(for: item.id, spec: item.spec))?.id
     }
 }

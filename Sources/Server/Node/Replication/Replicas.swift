@@ -40,7 +40,7 @@ final class Replicas: @unchecked Sendable {
     }
 
     /// Returns whether the local replica is unreadable and must not be served, because it may lack accepted tasks.
-    func isClosed(_ id: LedgerID) -> Bool { closed[id] != nil }
+    func isReplicaUnreadable(_ id: LedgerID) -> Bool { closed[id] != nil }
 
     /// Warnings about unreadable replicas.
     var warnings: [String] {
@@ -54,7 +54,7 @@ final class Replicas: @unchecked Sendable {
 
     var ledgers: [LedgerID] { replicas.keys.sorted() }
     var copies: [LedgerCopy] { ledgers.compactMap { replicas[$0]?.copy } }
-    func copy(of id: LedgerID) -> LedgerCopy? { replicas[id]?.copy }
+    func ledgerCopy(of id: LedgerID) -> LedgerCopy? { replicas[id]?.copy }
     /// The approximate size of all replicas, in bytes.
     var liveCost: Int { replicas.values.reduce(0) { $0 + $1.copy.state.liveCost } }
     /// Whether a primary is sending a full copy. Reading this property also abandons transfers that have timed out.
@@ -62,7 +62,7 @@ final class Replicas: @unchecked Sendable {
         for id in receivedAt.keys.sorted() {
             guard let at = receivedAt[id], node.now - at > Limits.incomingCopyTimeout else { continue }
             receivedAt[id] = nil
-            replicas[id]?.abandonIncoming()
+            replicas[id]?.discardIncomingCopy()
         }
         return replicas.values.contains(where: \.isReceiving)
     }
@@ -75,18 +75,18 @@ final class Replicas: @unchecked Sendable {
 
     /// Appends entries to a replica, and calls `reply` once the acknowledged state is durable.
     func handle(_ request: AppendRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
-        guard mayFollow(request.ledger, in: request.term) else { return }
+        guard mayAcceptPrimaryRequest(request.ledger, in: request.term) else { return }
         let response = updateReplica(request.ledger, forTerm: request.term) { $0.handle(request, into: &$1) }
         if case .held = response { markReconciled(request.ledger, in: request.term) }
-        whenDurable(response, reply)
+        replyWhenDurable(response, reply)
     }
 
     func handle(_ request: CopyRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
-        guard mayFollow(request.ledger, in: request.term) else { return }
+        guard mayAcceptPrimaryRequest(request.ledger, in: request.term) else { return }
         receivedAt[request.ledger] = request.isLast ? nil : node.now
         let response = updateReplica(request.ledger, forTerm: request.term) { $0.handle(request, into: &$1) }
         if case .held = response { markReconciled(request.ledger, in: request.term) }
-        whenDurable(response, reply)
+        replyWhenDurable(response, reply)
     }
 
     /// Records that the replica matches its primary, which now relies on it. The replica has nothing to offer and must
@@ -99,7 +99,7 @@ final class Replicas: @unchecked Sendable {
 
     /// Returns whether to process a primary's request. The request is ignored if the disk is congested or the replica
     /// is orphaned, so that the primary picks another backup replica.
-    private func mayFollow(_ id: LedgerID, in term: Term) -> Bool {
+    private func mayAcceptPrimaryRequest(_ id: LedgerID, in term: Term) -> Bool {
         guard orphans[id] == nil, !awaitsView(id, from: term) else { return false }
         guard node.ledgerWriter.isCongested else { return true }
         node.ignore(
@@ -108,7 +108,7 @@ final class Replicas: @unchecked Sendable {
         return false
     }
 
-    private func whenDurable(_ response: ReplicaReply, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
+    private func replyWhenDurable(_ response: ReplicaReply, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         switch response {
         case .held, .sealed, .mismatch:
             node.ledgerWriter.whenDurable { reply(response) }
@@ -136,24 +136,24 @@ final class Replicas: @unchecked Sendable {
         defer { write(records) }
         if replicas[id] == nil {
             replicas[id] = Replica(id: id)
-            if let ledger = view?.ledger(id) { replicas[id]?.seal(ledger.term, into: &records) }
+            if let ledger = view?.ledger(id) { replicas[id]?.sealTerm(ledger.term, into: &records) }
         }
         let response = change(&replicas[id, default: Replica(id: id)], &records)
-        for record in records { node.history.observe(record) { replicas[id]?.copy.state[$0] } }
-        node.history.commit(id, upTo: replicas[id]?.copy.committed ?? 0)
+        for record in records { node.history.bufferUntilCommitted(record) { replicas[id]?.copy.state[$0] } }
+        node.history.applyCommittedEntries(of: id, upTo: replicas[id]?.copy.committed ?? 0)
         if replicas[id]?.hasSuperseded == true {
-            node.platform.discard(DeferredRelease(replicas[id]?.takeSuperseded()))
+            node.platform.discard(DeferredRelease(replicas[id]?.takeSupersededCopy()))
         }
         return response
     }
 
-    func drop(_ id: LedgerID) {
+    func dropReplica(_ id: LedgerID) {
         closed[id] = nil
         pendingOffers.remove(id)
         orphans[id] = nil
         guard replicas[id] != nil else { return }
         write([.dropped(id)])
-        node.history.observe(.dropped(id)) { _ in nil }
+        node.history.bufferUntilCommitted(.dropped(id)) { _ in nil }
         node.platform.discard(DeferredRelease(replicas.removeValue(forKey: id)))
     }
 
@@ -164,17 +164,17 @@ final class Replicas: @unchecked Sendable {
     /// needed.
     func restoreView(_ view: View) {
         self.view = view
-        seal(by: view)
+        sealReplicas(by: view)
     }
 
     func sealReplica(_ id: LedgerID, _ term: Term, _ records: inout [JournalRecord]) {
-        replicas[id]?.seal(term, into: &records)
+        replicas[id]?.sealTerm(term, into: &records)
     }
 
-    private func seal(by view: View) {
+    private func sealReplicas(by view: View) {
         var records: [JournalRecord] = []
         for id in replicas.keys.sorted() {
-            if let ledger = view.ledger(id) { replicas[id]?.seal(ledger.term, into: &records) }
+            if let ledger = view.ledger(id) { replicas[id]?.sealTerm(ledger.term, into: &records) }
         }
         write(records)
     }
@@ -182,34 +182,36 @@ final class Replicas: @unchecked Sendable {
     /// Seals the replicas with the view's terms, and drops the replicas that the view no longer lists once they have
     /// been offered.
     func install(_ view: View) {
-        markUnlisted(by: view, after: self.view)
+        markUnlistedReplicasOrphaned(by: view, after: self.view)
         self.view = view
         reconciled = reconciled.filter { view.ledger($0.key) != nil }
         for ledger in view.ledgers where ledger.isHeld(by: node.name) { reconciled[ledger.id] = ledger.term }
-        seal(by: view)
+        sealReplicas(by: view)
         recoverStrandedReplicas(view)
         for id in replicas.keys.sorted() where view.ledger(id) == nil && id < view.nextLedger && orphans[id] == nil {
-            drop(id)
+            dropReplica(id)
         }
         // An unreadable replica no longer matters once other nodes have enough replicas.
-        closed = closed.filter { id, _ in view.ledger(id).map { mayBeNeeded($0, view) } ?? (id >= view.nextLedger) }
+        closed = closed.filter { id, _ in
+            view.ledger(id).map { mayPrimaryNeedReplica($0, view) } ?? (id >= view.nextLedger)
+        }
         // A new primary may not have the entries that the old primary adopted.
         offeredUpTo.removeAll()
-        for id in pendingOffers.sorted() { offerTail(id) }
-        dropUnlisted(view)
+        for id in pendingOffers.sorted() { offerLogTailToPrimary(id) }
+        dropUnlistedReplicas(view)
     }
 
     /// Drops the unlisted replicas that have nothing to offer and whose ledgers have enough other replicas.
-    private func dropUnlisted(_ view: View) {
+    private func dropUnlistedReplicas(_ view: View) {
         for id in replicas.keys.sorted() where !pendingOffers.contains(id) && orphans[id] == nil {
-            guard let ledger = view.ledger(id), !mayBeNeeded(ledger, view) else { continue }
-            drop(id)
+            guard let ledger = view.ledger(id), !mayPrimaryNeedReplica(ledger, view) else { continue }
+            dropReplica(id)
         }
     }
 
     /// Returns whether a primary relies on the local replica, or may soon do so.
-    func mayBeNeeded(_ ledger: LedgerAssignment, _ view: View) -> Bool {
-        if ledger.isHeld(by: node.name) || isSpare(ledger, view) { return true }
+    func mayPrimaryNeedReplica(_ ledger: LedgerAssignment, _ view: View) -> Bool {
+        if ledger.isHeld(by: node.name) || shouldKeepSpareReplica(ledger, view) { return true }
         // A learner is not listed yet, but its primary may rely on its acknowledgements from this term, or from a later
         // term if this view is outdated.
         return replicas[ledger.id].map { $0.followedTerm >= ledger.term } ?? false
@@ -217,7 +219,7 @@ final class Replicas: @unchecked Sendable {
 
     /// Returns whether the ledger is under-replicated. An unlisted local replica is then worth keeping: it may soon be
     /// the last one, and it would catch up quickly as a learner.
-    private func isSpare(_ ledger: LedgerAssignment, _ view: View) -> Bool {
+    private func shouldKeepSpareReplica(_ ledger: LedgerAssignment, _ view: View) -> Bool {
         ledger.replicas.count < Int(view.settings.copies)
     }
 
@@ -234,12 +236,12 @@ final class Replicas: @unchecked Sendable {
         replicas[copy.id] = Replica(copy)
         pendingOffers.insert(copy.id)
         if let view { recoverStrandedReplicas(view) }
-        offerTail(copy.id)
+        offerLogTailToPrimary(copy.id)
     }
 
     /// Offers the entries that may exist only here to the ledger's primary, and retries until the primary confirms
     /// them.
-    private func offerTail(_ id: LedgerID) {
+    private func offerLogTailToPrimary(_ id: LedgerID) {
         guard let replica = replicas[id], orphans[id] == nil, let ledger = view?.ledger(id),
             ledger.primary.name != node.name
         else { return }
@@ -248,7 +250,7 @@ final class Replicas: @unchecked Sendable {
             pendingOffers.remove(id)
             return
         }
-        let tail = replica.tail(after: offeredUpTo[id] ?? 0)
+        let tail = replica.uncommittedEntries(after: offeredUpTo[id] ?? 0)
         guard let end = tail.entries.last?.position.sequence else { return finishOffer(id) }
         guard let primary = node.links.peers[ledger.primary.name] else { return retryOffer(id) }
         let request = OfferRequest(ledger: id, tail: tail.entries)
@@ -267,23 +269,25 @@ final class Replicas: @unchecked Sendable {
             finishOffer(id)
         } else {
             offeredUpTo[id] = end
-            offerTail(id)
+            offerLogTailToPrimary(id)
         }
     }
 
     private func finishOffer(_ id: LedgerID) {
         pendingOffers.remove(id)
-        guard let view, let ledger = view.ledger(id), isSpare(ledger, view) else { return drop(id) }
+        guard let view, let ledger = view.ledger(id), shouldKeepSpareReplica(ledger, view) else {
+            return dropReplica(id)
+        }
     }
 
     private func retryOffer(_ id: LedgerID) {
         _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in
-            if pendingOffers.contains(id) { offerTail(id) }
+            if pendingOffers.contains(id) { offerLogTailToPrimary(id) }
         }
     }
 
     /// Returns the log positions of the local replicas, which a failover uses to choose the new primary.
-    func positions(of ledgers: [LedgerID]) -> [ReplicaPosition] {
+    func logPositions(of ledgers: [LedgerID]) -> [ReplicaPosition] {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         return ledgers.compactMap { id in
             guard let copy = replicas[id]?.copy else { return nil }

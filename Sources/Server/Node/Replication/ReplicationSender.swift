@@ -46,7 +46,7 @@ final class ReplicationSender: @unchecked Sendable {
         _ epoch: UInt32, within limit: Duration, on queue: isolated OwnedQueue
     ) {
         let name = holder.name
-        guard let id = node.links.peers[name], node.links.store(of: name) == holder.store else {
+        guard let id = node.links.peers[name], node.links.storeID(of: name) == holder.store else {
             // Delay the failure, or the request would be repeated in the same turn.
             _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
                 queue.onLoop { $0.owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: $0.node.now) }

@@ -25,7 +25,7 @@ extension Call {
     /// Reads a node's replica of a result, and verifies its size and checksum.
     static var scrubResult: Call<ScrubResultRequest, CopyState> {
         .init(.scrub, from: .members, .scrubRequest, .copyState, deferredIn: \.results) { results, request, _, reply in
-            results.scrub(request, completion: reply)
+            results.verifyLocalReplica(request, completion: reply)
         }
     }
 
@@ -36,7 +36,7 @@ extension Call {
             .array(of: .resultNeed, upTo: Limits.resultsPerRequest, "needs"),
             by: \.queue
         ) {
-            queue, request, _ in queue.resultNeeds(of: request.ids, storedBy: request.holder)
+            queue, request, _ in queue.resultRetentionDecisions(for: request.ids, storedBy: request.holder)
         }
     }
 

@@ -20,9 +20,10 @@ struct LargeResultClient: Sendable {
         let (alive, copies) = await components.queue.resultPlacement
         let ledger = node.view?.ledger(attempt.ledger)
         let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.backups.map(\.name) } ?? [])
-        func rank(_ holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
+        func preferenceRank(of holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
         var holders: [StoreHolder] = []
-        for holder in alive.sorted(by: { (rank($0), $0) < (rank($1), $1) }) where holders.count < copies {
+        for holder in alive.sorted(by: { (preferenceRank(of: $0), $0) < (preferenceRank(of: $1), $1) })
+        where holders.count < copies {
             if await sendResult(bytes, id, to: holder) { holders.append(holder) }
         }
         guard !holders.isEmpty else { return nil }
@@ -59,7 +60,7 @@ struct LargeResultClient: Sendable {
     private func fetchFromHolders(
         _ id: ResultID, _ result: DetachedResult
     ) async -> (result: LoadedResult, hasBadReplica: Bool) {
-        await components.results.beginLoad(on: node.loop)
+        await components.results.acquireLoadSlot(on: node.loop)
         var loaded: [UInt8]?
         var isAnyHolderUnreachable = false
         var hasBadReplica = false
@@ -73,10 +74,10 @@ struct LargeResultClient: Sendable {
                 hasBadReplica = true
             case .lost: hasBadReplica = true
             case .unreachable:
-                if await node.loop.run({ !node.results.isGone(holder) }) { isAnyHolderUnreachable = true }
+                if await node.loop.run({ !node.results.isPermanentlyLost(holder) }) { isAnyHolderUnreachable = true }
             }
         }
-        await node.loop.run { node.results.endLoad() }
+        await node.loop.run { node.results.releaseLoadSlot() }
         if let loaded { return (.available(loaded), hasBadReplica) }
         return (isAnyHolderUnreachable ? .unreachable : .lost, hasBadReplica)
     }
@@ -170,7 +171,7 @@ struct LargeResultClient: Sendable {
     ///
     /// Queries the owners of the ledgers that the task IDs refer to first, and then all owners for the tasks that were
     /// not found.
-    func resultNeeds(of ids: [ResultID]) async -> [ResultID: ResultNeed] {
+    func queryRetentionDecisions(for ids: [ResultID]) async -> [ResultID: ResultNeed] {
         guard let view = node.view else { return [:] }
         var byOwner: [NodeName: [ResultID]] = [:]
         for id in ids {
@@ -179,7 +180,7 @@ struct LargeResultClient: Sendable {
         }
         var found: [ResultID: ResultNeed] = [:]
         for (name, requested) in byOwner.sorted(by: { $0.key < $1.key }) {
-            for (id, need) in zip(requested, await fetchResultNeeds(of: requested, from: name) ?? [])
+            for (id, need) in zip(requested, await fetchRetentionDecisions(for: requested, from: name) ?? [])
             where need != .unknown {
                 found[id] = need
             }
@@ -189,7 +190,7 @@ struct LargeResultClient: Sendable {
         guard !remainder.isEmpty, view.ledgers.allSatisfy({ $0.isAvailable(in: view) }) else { return found }
         var allOwnersResponded = true
         for name in Set(view.ledgers.map(\.primary.name)).sorted() {
-            guard let responses = await fetchResultNeeds(of: remainder, from: name) else {
+            guard let responses = await fetchRetentionDecisions(for: remainder, from: name) else {
                 allOwnersResponded = false
                 continue
             }
@@ -199,7 +200,7 @@ struct LargeResultClient: Sendable {
         return found
     }
 
-    private func fetchResultNeeds(of ids: [ResultID], from name: NodeName) async -> [ResultNeed]? {
+    private func fetchRetentionDecisions(for ids: [ResultID], from name: NodeName) async -> [ResultNeed]? {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         guard
             case .success(let needs) = await node.rpc.call(

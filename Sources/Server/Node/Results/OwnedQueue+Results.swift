@@ -24,10 +24,10 @@ extension OwnedQueue {
     }
 
     /// Returns whether `holder` must keep each result, according to the tasks that this node owns.
-    func resultNeeds(of ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
+    func resultRetentionDecisions(for ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
         guard isAuthoritative else { return ids.map { _ in .needed } }
         let repairing = node.results.repairing
-        return ids.map { repairing.contains($0) ? .needed : owner.resultNeed(of: $0, by: holder) }
+        return ids.map { repairing.contains($0) ? .needed : owner.resultRetentionDecision(for: $0, heldBy: holder) }
     }
 
     var repairStatus: RepairStatus {

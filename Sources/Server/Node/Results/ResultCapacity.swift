@@ -22,17 +22,17 @@ struct ResultCapacity: Sendable {
 
     var limit: Int { freeBytes.map { bytes / 2 + max(0, $0) / 2 } ?? Limits.storedResultBytes }
 
-    func fits(_ byteCount: Int) -> Bool { count < Limits.storedResults && bytes + byteCount <= limit }
+    func hasSpace(forBytes byteCount: Int) -> Bool { count < Limits.storedResults && bytes + byteCount <= limit }
 
     /// Whether the next result may not fit.
-    var isNearlyFull: Bool { !fits(max(Limits.resultBytes, limit / 16)) }
+    var isNearlyFull: Bool { !hasSpace(forBytes: max(Limits.resultBytes, limit / 16)) }
 
     /// Returns the budget for the results of this node's tasks, given the number of replicas of each. Assumes that
     /// other nodes have the same capacity.
     ///
     /// - Parameter isArchived: Whether the registry also stores the results. If not, the budget does not shrink when
     ///   other data fills the disk, because eviction would lose results.
-    func share(copies: Int, isArchived: Bool) -> TaskOwner.FileQuota {
+    func fileQuota(copies: Int, isArchived: Bool) -> TaskOwner.FileQuota {
         // Leave a quarter as headroom, because holders learn only after a delay that a result is no longer needed.
         TaskOwner.FileQuota(
             count: Limits.storedResults / 4 * 3 / copies,

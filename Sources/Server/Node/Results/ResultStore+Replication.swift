@@ -11,13 +11,13 @@ extension ResultStore {
         var warnings: [String] = []
         if underReplicatedCount > 0 {
             warnings.append(
-                "\(node.name) is re-replicating \(MessageText.count(underReplicatedCount, "large result")); do not remove another node "
+                "\(node.name) is re-replicating \(MessageText.formatCount(underReplicatedCount, "large result")); do not remove another node "
                     + "until this finishes")
         }
-        let awaited = stranded.holders.filter { !isGone($0) }.map(\.name.rawValue).sorted()
+        let awaited = stranded.holders.filter { !isPermanentlyLost($0) }.map(\.name.rawValue).sorted()
         if !awaited.isEmpty {
             warnings.append(
-                "\(node.name) has \(MessageText.count(stranded.count, "large result")) stored only on nodes that are down (\(awaited.joined(separator: ", "))); restart "
+                "\(node.name) has \(MessageText.formatCount(stranded.count, "large result")) stored only on nodes that are down (\(awaited.joined(separator: ", "))); restart "
                     + "those nodes with their data directories within \(Limits.resultHolderTimeout.components.seconds / 60) minutes, or the "
                     + "results are considered lost")
         }
@@ -33,7 +33,7 @@ extension ResultStore {
 
     /// Returns whether an unresponsive holder counts as permanently lost, because no view has listed its store for
     /// `Limits.resultHolderTimeout`.
-    func isGone(_ holder: StoreHolder) -> Bool {
+    func isPermanentlyLost(_ holder: StoreHolder) -> Bool {
         let (view, isAuthoritative) = node.components.queue.onLoop { ($0.view, $0.isAuthoritative) }
         guard let view, isAuthoritative, view.member(holder.name)?.replica != holder else {
             absences[holder] = nil

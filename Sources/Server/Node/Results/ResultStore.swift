@@ -106,13 +106,15 @@ final class ResultStore: @unchecked Sendable {
     func receivePart(_ request: StoreResultRequest, reply: @escaping @Sendable (Bool) -> Void) {
         guard scrubsInProgress[request.id] == nil else { return reply(false) }
         if stored[request.id] != nil {
-            renew(request.id)
+            renewRetention(of: request.id)
             return reply(true)
         }
         let count = Int(request.byteCount)
         var partial = incoming.removeValue(forKey: request.id)
         if request.offset == 0 {
-            guard incoming.count < Limits.incomingResults, capacity.fits(count) else { return reply(false) }
+            guard incoming.count < Limits.incomingResults, capacity.hasSpace(forBytes: count) else {
+                return reply(false)
+            }
             partial = Incoming(byteCount: count, at: node.now)
         }
         guard var partial, partial.byteCount == count, partial.bytes.count == Int(request.offset) else {
@@ -130,13 +132,15 @@ final class ResultStore: @unchecked Sendable {
     /// - Parameter completion: Receives false if there is no space, the write fails, or the existing replica is being
     ///   verified and may be corrupt.
     func store(_ bytes: [UInt8], as id: ResultID, completion: @escaping @Sendable (Bool) -> Void) {
-        guard !isStopped, scrubsInProgress[id] == nil, capacity.fits(bytes.count) else { return completion(false) }
+        guard !isStopped, scrubsInProgress[id] == nil, capacity.hasSpace(forBytes: bytes.count) else {
+            return completion(false)
+        }
         lastPart += 1
-        let part = ResultFile.partName(lastPart)
+        let part = ResultFile.partialFileName(lastPart)
         capacity.bytes += bytes.count
         var operations: [FileOperation] = [.create(part, reserving: bytes.count), .append(part, bytes)]
         if node.configuration.sync != .never { operations.append(.sync(part)) }
-        operations += [.rename(part, to: ResultFile.name(id, bytes.count)), .syncDirectory]
+        operations += [.rename(part, to: ResultFile.fileName(for: id, byteCount: bytes.count)), .syncDirectory]
         node.platform.results.perform(operations) { [self] result in
             handleWriteResult(id, bytes.count, part, result, completion)
         }
@@ -153,18 +157,18 @@ final class ResultStore: @unchecked Sendable {
             completion(true)
         case .success:
             capacity.bytes -= count
-            renew(id)
+            renewRetention(of: id)
             completion(true)
         case .failure(let failure):
             capacity.bytes -= count
             node.logger.warning("cannot store a result on this node", metadata: ["reason": "\(failure.error)"])
-            discard(part)
+            deleteFile(part)
             completion(false)
         }
     }
 
     /// Restarts a result's retention because a sender now relies on it. Earlier responses from owners no longer apply.
-    private func renew(_ id: ResultID) {
+    private func renewRetention(of id: ResultID) {
         stored[id]?.since = node.now
         stored[id]?.nextCheck = node.now + Limits.resultCheckInterval
     }
@@ -176,11 +180,11 @@ final class ResultStore: @unchecked Sendable {
             node.logger.debug(
                 "deleting a result that this node no longer needs",
                 metadata: ["task": "\(id.task)", "token": "\(id.token)"])
-            discard(ResultFile.name(id, gone.byteCount))
+            deleteFile(ResultFile.fileName(for: id, byteCount: gone.byteCount))
         }
     }
 
-    private func discard(_ file: String) {
+    private func deleteFile(_ file: String) {
         node.platform.results.perform([.remove(file)]) { [node] result in
             _ = node.valueOrLog(result, at: .resultFile, "the file \(file) stays on disk until this node restarts")
         }
@@ -194,7 +198,7 @@ final class ResultStore: @unchecked Sendable {
     {
         guard let file = stored[id], offset < file.byteCount else { return completion(.success(nil)) }
         node.platform.results.load(
-            ResultFile.name(id, file.byteCount), from: offset, count: Limits.resultPartBytes
+            ResultFile.fileName(for: id, byteCount: file.byteCount), from: offset, count: Limits.resultPartBytes
         ) { [node] result in
             if case .failure(let error) = result {
                 node.logger.error(
@@ -205,8 +209,8 @@ final class ResultStore: @unchecked Sendable {
     }
 
     /// Waits until another result may be loaded into memory. Concurrency is limited because results can be large. Each
-    /// call must be paired with `endLoad`.
-    func beginLoad(on _: isolated NodeLoop) async {
+    /// call must be paired with `releaseLoadSlot`.
+    func acquireLoadSlot(on _: isolated NodeLoop) async {
         guard loads >= Limits.resultLoads else {
             loads += 1
             return
@@ -215,7 +219,7 @@ final class ResultStore: @unchecked Sendable {
         await withUnsafeContinuation { waiting.append($0) }
     }
 
-    func endLoad() {
+    func releaseLoadSlot() {
         if let next = waiting.popFirst() { next.resume() } else { loads -= 1 }
     }
 
@@ -228,13 +232,13 @@ final class ResultStore: @unchecked Sendable {
             incoming[id] = nil
         }
         measureDiskSpace()
-        queryOwners()
+        queryOwnersForUnneededResults()
         // Scrubbing and repair exclude each other. Alternate which goes first, so that constant repairs cannot starve
         // scrubbing.
         scrubsFirst.toggle()
-        if scrubsFirst { scrub() }
+        if scrubsFirst { scrubNextResult() }
         repairResults()
-        scrub()
+        scrubNextResult()
         timer = node.scheduler.schedule(after: Limits.resultMaintenanceInterval) { [self] in runMaintenance() }
     }
 
@@ -243,7 +247,7 @@ final class ResultStore: @unchecked Sendable {
             capacity.recordFreeBytes(freeBytes)
             let capacity = capacity
             node.components.queue.onLoop { queue in
-                queue.owner.fileQuota = capacity.share(
+                queue.owner.fileQuota = capacity.fileQuota(
                     copies: queue.desiredReplicaCount, isArchived: node.registry.storesResults)
             }
         }
@@ -257,13 +261,13 @@ final class ResultStore: @unchecked Sendable {
             ? ", or use a shorter result_ttl"
             : node.registry.isConnected ? "" : ", or restore Redis so that results can move there"
         return [
-            "\(node.name) has no disk space for more large results (\(MessageText.count(stored.count, "result")) in \(capacity.bytes >> 20) MiB; the same amount "
+            "\(node.name) has no disk space for more large results (\(MessageText.formatCount(stored.count, "result")) in \(capacity.bytes >> 20) MiB; the same amount "
                 + "is reserved for the journal). Tasks with a result over \(node.configuration.inlineResultBytes >> 10) KiB "
                 + "fail with result_not_kept unless another node has space; free up disk space\(remedy)"
         ]
     }
 
-    private func queryOwners() {
+    private func queryOwnersForUnneededResults() {
         let isLeaving = node.components.queue.onLoop { $0.isDraining }
         // Check sooner when space is low, because owners may have evicted results for that reason.
         let latest =
@@ -276,7 +280,7 @@ final class ResultStore: @unchecked Sendable {
         let client = LargeResultClient(node: node)
         let queriedAt = node.now
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
-            let needs = await client.resultNeeds(of: Array(due))
+            let needs = await client.queryRetentionDecisions(for: Array(due))
             node.scheduler.execute { self.removeUnneeded(needs, queriedAt: queriedAt) }
         }
     }
@@ -306,7 +310,7 @@ final class ResultStore: @unchecked Sendable {
         return now == lastHealthyBasis ? nil : now
     }
 
-    private func underReplicated(_ now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
+    private func underReplicatedResults(_ now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
         node.components.queue.onLoop { $0.owner.inspector.detachedResults }.filter { item in
             item.result.holders.count { now.members.contains($0) } < min(now.copies, now.members.alive.count)
         }
@@ -315,7 +319,7 @@ final class ResultStore: @unchecked Sendable {
     /// Returns the value that `underReplicatedCount` will have after the next maintenance run.
     func countUnderReplicated() -> Int {
         basisToRepair.map { now in
-            underReplicated(now).count { $0.result.holders.contains(where: now.members.contains) }
+            underReplicatedResults(now).count { $0.result.holders.contains(where: now.members.contains) }
         } ?? 0
     }
 
@@ -324,7 +328,7 @@ final class ResultStore: @unchecked Sendable {
     private func repairResults() {
         guard !isRepairing, let now = basisToRepair else { return }
         let (members, copies) = (now.members, now.copies)
-        let underReplicated = underReplicated(now).sorted { $0.id < $1.id }
+        let underReplicated = underReplicatedResults(now).sorted { $0.id < $1.id }
         let without = underReplicated.filter { !$0.result.holders.contains(where: members.contains) }
         underReplicatedCount = underReplicated.count - without.count
         stranded = (without.count, Set(without.flatMap(\.result.holders)))
@@ -351,7 +355,7 @@ final class ResultStore: @unchecked Sendable {
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
             for (id, result) in batch {
                 let holders = await work(id, result)
-                if let holders { node.scheduler.execute { self.recordMove(id, to: holders) } }
+                if let holders { node.scheduler.execute { self.recordNewHolders(id, to: holders) } }
             }
             node.scheduler.execute {
                 self.isRepairing = false
@@ -360,7 +364,7 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    private func recordMove(_ id: ResultID, to holders: [StoreHolder]) {
+    private func recordNewHolders(_ id: ResultID, to holders: [StoreHolder]) {
         node.logger.debug("a result moved to other nodes", metadata: ["task": "\(id.task)", "holders": "\(holders)"])
         node.components.queue.onLoop { queue in
             queue.owner.updateResultHolders(id, to: holders)
@@ -373,13 +377,13 @@ final class ResultStore: @unchecked Sendable {
     /// Schedules the verification of an owned result after a reader found a corrupt or missing replica.
     func scheduleScrub(_ id: ResultID) { plan.markSuspect(id) }
 
-    private func scrub() {
+    private func scrubNextResult() {
         let (members, copies) = node.components.queue.onLoop { ($0.resultHolders, $0.desiredReplicaCount) }
         guard !isRepairing, let members else { return }
         var batch: [(id: ResultID, result: DetachedResult)] = []
         var bytes = 0
         while batch.count < Limits.scrubbedResults, bytes < Limits.scrubbedBytes {
-            let next = plan.nextResult(at: node.now) {
+            let next = plan.nextResultToVerify(at: node.now) {
                 node.components.queue.onLoop { $0.owner.inspector.detachedResults.map(\.id) }
             }
             guard let next else { break }
@@ -398,21 +402,21 @@ final class ResultStore: @unchecked Sendable {
     }
 
     /// Verifies the size and checksum of the local replica of a result, and deletes the replica if it is corrupt.
-    func scrub(_ request: ScrubResultRequest, completion: @escaping @Sendable (CopyState) -> Void) {
+    func verifyLocalReplica(_ request: ScrubResultRequest, completion: @escaping @Sendable (CopyState) -> Void) {
         guard let file = stored[request.id] else { return completion(.lost) }
         guard file.byteCount == Int(request.byteCount) else {
             removeCorrupt(request.id)
             return completion(.lost)
         }
         scrubsInProgress[request.id, default: 0] += 1
-        scrub(request, from: 0, CRC32C()) { [self] state in
+        verifyLocalReplica(request, from: 0, CRC32C()) { [self] state in
             scrubsInProgress[request.id, default: 1] -= 1
             if scrubsInProgress[request.id] == 0 { scrubsInProgress[request.id] = nil }
             completion(state)
         }
     }
 
-    private func scrub(
+    private func verifyLocalReplica(
         _ request: ScrubResultRequest, from offset: Int, _ checksum: CRC32C,
         _ completion: @escaping @Sendable (CopyState) -> Void
     ) {
@@ -422,7 +426,7 @@ final class ResultStore: @unchecked Sendable {
             checksum.update(part ?? [])
             let end = offset + (part?.count ?? 0)
             if let part, !part.isEmpty, end < Int(request.byteCount) {
-                return scrub(request, from: end, checksum, completion)
+                return verifyLocalReplica(request, from: end, checksum, completion)
             }
             guard end == Int(request.byteCount), checksum.value == request.checksum else {
                 removeCorrupt(request.id)
@@ -457,14 +461,14 @@ package enum ResultFile {
     private static let prefix = "result-"
     private static let unfinished = ".part"
 
-    package static func name(_ id: ResultID, _ byteCount: Int) -> String {
+    package static func fileName(for id: ResultID, byteCount: Int) -> String {
         "\(prefix)\(id.task)-\(id.token.run)-\(id.token.term)-\(id.token.attempt)-\(byteCount)"
     }
 
-    static func partName(_ number: UInt64) -> String { "\(prefix)\(number)\(unfinished)" }
+    static func partialFileName(_ number: UInt64) -> String { "\(prefix)\(number)\(unfinished)" }
 
     /// Returns whether the file is an unfinished write of a previous process.
-    static func isLeftOver(_ name: String) -> Bool { name.hasPrefix(prefix) && name.hasSuffix(unfinished) }
+    static func isUnfinishedWrite(_ name: String) -> Bool { name.hasPrefix(prefix) && name.hasSuffix(unfinished) }
 
     package static func parse(_ name: String) -> (id: ResultID, byteCount: Int)? {
         guard name.hasPrefix(prefix), let task = TaskID(name.dropFirst(prefix.count).prefix(36)) else { return nil }
@@ -473,7 +477,7 @@ package enum ResultFile {
             let attempt = UInt32(numbers[2]), let count = Int(numbers[3]), (1...Limits.resultBytes).contains(count)
         else { return nil }
         let id = ResultID(task: task, token: FencingToken(run: run, term: Term(term), attempt: attempt))
-        return Self.name(id, count) == name ? (id, count) : nil
+        return Self.fileName(for: id, byteCount: count) == name ? (id, count) : nil
     }
 }
 

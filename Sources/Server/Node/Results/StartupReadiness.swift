@@ -10,8 +10,10 @@ import Synchronization
 final class StartupReadiness: Sendable {
     private let hasEnded = Atomic(false)
 
-    func endWait() { hasEnded.store(true, ordering: .relaxed) }
-    func isOver(after time: Duration) -> Bool { hasEnded.load(ordering: .relaxed) || time > Limits.startupRepairWait }
+    func endRepairWait() { hasEnded.store(true, ordering: .relaxed) }
+    func isRepairWaitOver(after time: Duration) -> Bool {
+        hasEnded.load(ordering: .relaxed) || time > Limits.startupRepairWait
+    }
 }
 
 /// The repair state that a node reports to a newly started peer.
@@ -36,7 +38,7 @@ extension Call {
 }
 
 extension NodeContext {
-    var isStartupWaitOver: Bool { startupReadiness.isOver(after: now - startedAt) }
+    var isStartupWaitOver: Bool { startupReadiness.isRepairWaitOver(after: now - startedAt) }
 }
 
 extension Limits {

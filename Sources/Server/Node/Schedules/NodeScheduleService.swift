@@ -64,7 +64,7 @@ struct NodeScheduleService: ScheduleService {
         var zones: [String: TimeZoneRules] = [:]
         return wanted.map { schedule in
             var report = scheduleReport(for: schedule, zones: &zones)
-            guard let home = view.home(ofSchedule: schedule.name), home.isAvailable(in: view) else {
+            guard let home = view.homeLedger(ofSchedule: schedule.name), home.isAvailable(in: view) else {
                 report.problem = "the node that runs this schedule is down, and no replica is available"
                 return report
             }
@@ -91,7 +91,7 @@ struct NodeScheduleService: ScheduleService {
             task = try TaskSpec(encoded: schedule.task)
             let timing = try ScheduleTiming(schedule, zones: &zones)
             var last = max(node.timestamp, schedule.since)
-            while !schedule.isPaused, next.count < Limits.nextFirings, let time = timing.next(after: last) {
+            while !schedule.isPaused, next.count < Limits.nextFirings, let time = timing.nextFiring(after: last) {
                 next.append(time)
                 last = time
             }

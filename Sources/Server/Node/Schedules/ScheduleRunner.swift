@@ -34,7 +34,7 @@ final class ScheduleRunner: @unchecked Sendable {
         var plans: [Timetable.Plan] = []
         if view.member(node.identity) != nil {
             for schedule in view.settings.schedules {
-                guard let ledger = view.home(ofSchedule: schedule.name), ledger.primary == me else { continue }
+                guard let ledger = view.homeLedger(ofSchedule: schedule.name), ledger.primary == me else { continue }
                 plans.append(
                     Timetable.Plan(
                         name: schedule.name, version: schedule.version, term: ledger.term.rawValue,
@@ -43,7 +43,8 @@ final class ScheduleRunner: @unchecked Sendable {
         }
         var zones: [String: TimeZoneRules] = [:]
         timetable.install(plans, at: node.timestamp) { plan throws(ScheduleError) in
-            guard let schedule = view.settings.schedule(plan.name), let home = view.home(ofSchedule: plan.name) else {
+            guard let schedule = view.settings.schedule(plan.name), let home = view.homeLedger(ofSchedule: plan.name)
+            else {
                 throw ScheduleError("the schedule does not exist")
             }
             return (
@@ -65,7 +66,7 @@ final class ScheduleRunner: @unchecked Sendable {
         let now = node.timestamp
         // Any remaining firings are handled in a later turn.
         for _ in 0..<Limits.firingsPerTurn {
-            guard let due = timetable.nextDue(at: now) else { break }
+            guard let due = timetable.nextDueFiring(at: now) else { break }
             if let problem = fireSchedule(due, on: queue) {
                 timetable.scheduleRetry(due, problem, at: now)
             } else {
@@ -78,7 +79,7 @@ final class ScheduleRunner: @unchecked Sendable {
     }
 
     private func logMissedFirings() {
-        for missed in timetable.takeMissed() {
+        for missed in timetable.takeMissedFirings() {
             node.logger.warning(
                 "a schedule missed runs",
                 metadata: [
@@ -93,7 +94,7 @@ final class ScheduleRunner: @unchecked Sendable {
         let late = timetable.late
         guard let first = late.first, let time = first.times.last else { return [] }
         let others =
-            late.count == 1 ? "" : " (\(MessageText.count(late.count - 1, "other schedule")) also missed a run)"
+            late.count == 1 ? "" : " (\(MessageText.formatCount(late.count - 1, "other schedule")) also missed a run)"
         return [
             "schedule \(first.name) missed its run at \(time.rfc3339), because "
                 + "\(first.reason ?? "no node was available to start it")\(others); submit the task manually if you need it, "
@@ -104,7 +105,7 @@ final class ScheduleRunner: @unchecked Sendable {
     /// Decides one firing. Returns nil on success, or the reason why the firing is blocked.
     private func fireSchedule(_ due: Timetable.Due, on queue: isolated OwnedQueue) -> String? {
         guard let view = queue.view, let schedule = view.settings.schedule(due.name),
-            let home = view.home(ofSchedule: due.name)
+            let home = view.homeLedger(ofSchedule: due.name)
         else { return "the schedule no longer exists" }
         guard !queue.isDraining else { return "\(node.name) is draining" }
         guard !queue.owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
@@ -119,8 +120,8 @@ final class ScheduleRunner: @unchecked Sendable {
             of: due.time, schedule: due.name, version: due.version, upTo: UInt64(schedule.jitter))
         // A late firing waits only for the remainder of its jitter.
         let late = UInt64(max(0, node.timestamp.milliseconds - due.time.milliseconds))
-        spec = spec.task(
-            of: Firing(schedule: due.name, version: due.version, time: due.time),
+        spec = spec.makeSpec(
+            forFiring: Firing(schedule: due.name, version: due.version, time: due.time),
             delay: jitter > late ? jitter - late : 0)
         spec.idempotency?.window = node.configuration.firingKeyRetention
         guard
@@ -155,7 +156,7 @@ final class ScheduleRunner: @unchecked Sendable {
 
     /// Returns the status of the named schedule or, if `name` is nil, of all schedules whose home is this node.
     func statuses(named name: String?) -> [ScheduleStatus] {
-        timetable.states(of: name).map {
+        timetable.scheduleStates(named: name).map {
             ScheduleStatus(name: $0.name, version: $0.version, recent: $0.recent, problem: $0.problem)
         }
     }
@@ -163,7 +164,7 @@ final class ScheduleRunner: @unchecked Sendable {
 
 extension View {
     /// Returns the ledger whose primary fires the schedule.
-    func home(ofSchedule name: String) -> LedgerAssignment? {
+    func homeLedger(ofSchedule name: String) -> LedgerAssignment? {
         let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(for: name), in: .ordering)
         return ledger(shards[Int(shard.rawValue)])
     }

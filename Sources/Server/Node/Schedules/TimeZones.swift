@@ -33,7 +33,7 @@ extension TimeZoneRules {
     /// Loads a time zone from the system's database. UTC is available without the database.
     static func load(_ name: String) throws(ScheduleError) -> TimeZoneRules {
         if name == "UTC" || name == "Etc/UTC" { return .utc }
-        guard isValid(name) else { throw ScheduleError("\"\(name)\" is not a valid time zone name") }
+        guard isValidZoneName(name) else { throw ScheduleError("\"\(name)\" is not a valid time zone name") }
         for directory in directories {
             var bytes: [UInt8]?
             do throws(SystemError) {

@@ -40,12 +40,14 @@ struct NodeSecurityService: SecurityService {
         var report = ClusterKeyReport(isRequired: view.settings.requiresClusterKey, members: members)
         // A node that is down has left the view, but needs a valid key to come back.
         let gone = await components.membership.members.filter {
-            view.member($0.id.name) == nil && !node.isDismissed($0.id)
+            view.member($0.id.name) == nil && !node.isMarkedPermanentlyGone($0.id)
         }
         report.absent = Set(gone.map(\.id.name)).sorted()
         (report.mismatches, report.openAPINotice) = await node.loop.run { [node] in
             (
-                node.authenticator.policy.mismatches(at: node.now).map { node.keyMismatchWarning(for: $0) },
+                node.authenticator.policy.persistentKeyMismatches(at: node.now).map {
+                    node.keyMismatchWarning(for: $0)
+                },
                 node.unauthenticatedAPINotice
             )
         }

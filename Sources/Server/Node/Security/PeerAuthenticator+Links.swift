@@ -37,9 +37,11 @@ extension PeerAuthenticator: LinkKeyPolicy {
         let links = PeerLinks(settings, on: secureNetwork, scheduler: scheduler)
         renewLinks = { [unowned self, weak links] in
             guard let links else { return }
-            if !acceptsPlain { links.close { SecureNetwork.connectionInfo(of: $0).map { $0.key == nil } ?? false } }
+            if !acceptsPlain {
+                links.closeConnections { SecureNetwork.connectionInfo(of: $0).map { $0.key == nil } ?? false }
+            }
             // Commits wait while a link reconnects, so renew only a few links at a time, but all within 30 s.
-            links.close(atMost: 1 + links.count / 60) {
+            links.closeConnections(atMost: 1 + links.count / 60) {
                 SecureNetwork.connectionInfo(of: $0).map(self.isOutdated) ?? false
             }
         }

@@ -74,7 +74,7 @@ extension NodeContext {
 
     var keyWarnings: [String] {
         let policy = authenticator.policy
-        var warnings = policy.mismatches(at: now).map { keyMismatchWarning(for: $0) }
+        var warnings = policy.persistentKeyMismatches(at: now).map { keyMismatchWarning(for: $0) }
         if let problem = authenticator.fileProblem {
             warnings.append("\(name) is still using its previous cluster keys, because the key file \(problem)")
         }

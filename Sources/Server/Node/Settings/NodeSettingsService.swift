@@ -97,7 +97,7 @@ struct NodeSettingsService: SettingsService {
         var majorityReachedAt: Instant?
         while true {
             let (isInstalledEverywhere, isMajority) = await node.loop.run { [informed] in
-                node.views.propagation.progress(of: view, informed)
+                node.views.propagation.propagationProgress(of: view, informedNodes: informed)
             }
             if isInstalledEverywhere { return true }
             let now = node.now

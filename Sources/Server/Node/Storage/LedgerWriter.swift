@@ -98,19 +98,19 @@ final class LedgerWriter: @unchecked Sendable {
     private func appendInParts(_ record: JournalRecord) {
         switch record {
         case .entries(let id, let target, let entries, let committed):
-            for part in entries.parts(within: .journal, cost: \.event.cost) {
+            for part in entries.splitIntoBatches(within: .journal, cost: \.event.cost) {
                 encodeAndAppend(.entries(id, target, Array(part), committed: committed))
             }
         case .copyRecords(let id, let purpose, let records):
-            for part in records.parts(within: .journal, cost: \.cost) {
+            for part in records.splitIntoBatches(within: .journal, cost: \.cost) {
                 encodeAndAppend(.copyRecords(id, purpose, Array(part)))
             }
         case .copyTail(let id, let purpose, let entries):
-            for part in entries.parts(within: .journal, cost: \.event.cost) {
+            for part in entries.splitIntoBatches(within: .journal, cost: \.event.cost) {
                 encodeAndAppend(.copyTail(id, purpose, Array(part)))
             }
         case .copyKeys(let id, let purpose, let keys):
-            for part in keys.parts(within: .journal, cost: \.cost) {
+            for part in keys.splitIntoBatches(within: .journal, cost: \.cost) {
                 encodeAndAppend(.copyKeys(id, purpose, Array(part)))
             }
         case .dropped(let id):
@@ -155,7 +155,7 @@ final class LedgerWriter: @unchecked Sendable {
 
     private func runMaintenance() {
         guard !isClosed else { return }
-        journal.checkWallClock()
+        journal.recordWallClockAdjustmentIfNeeded()
         if snapshot == nil, isSnapshotDue() { beginSnapshot() }
         let due = node.now + Limits.snapshotInterval
         maintenanceTimer = node.scheduler.schedule(after: Limits.snapshotInterval) { [self] in
@@ -194,7 +194,7 @@ final class LedgerWriter: @unchecked Sendable {
         // The snapshot reflects all entries so far, so those entries must precede it in the journal.
         node.components.queue.onLoop { $0.writeToJournal() }
         let bound = Bound.journal.limited(to: node.configuration.tasksPerStep)
-        let part = snapshot?.nextRecords(ledgers: ledgers, within: bound, copy: { copy(of: $0) })
+        let part = snapshot?.nextRecords(ledgers: ledgers, within: bound, copy: { ledgerCopy(of: $0) })
         guard let part else {
             snapshot = nil
             return journal.endSnapshot()
@@ -208,8 +208,8 @@ final class LedgerWriter: @unchecked Sendable {
         return (owned + node.replicas.ledgers).sorted()
     }
 
-    private func copy(of id: LedgerID) -> LedgerCopy? {
-        node.components.queue.onLoop { $0.owner.copy(of: id) } ?? node.replicas.copy(of: id)
+    private func ledgerCopy(of id: LedgerID) -> LedgerCopy? {
+        node.components.queue.onLoop { $0.owner.ledgerCopy(of: id) } ?? node.replicas.ledgerCopy(of: id)
     }
 }
 

@@ -34,7 +34,7 @@ struct StoredJournal {
     }
 
     /// Marks records to be skipped at the next start.
-    static func leaveOut(_ records: [StoredLedgers.Unreadable], of volume: any Volume) throws {
+    static func markRecordsSkipped(_ records: [StoredLedgers.Unreadable], of volume: any Volume) throws {
         let known = String(decoding: try volume.read(leftOutFile, upTo: Limits.leftOutBytes) ?? [], as: UTF8.self)
         let lines = records.map { "\($0.segment) \($0.offset)\n" }.joined()
         try volume.replaceBlocking(leftOutFile, with: Array((known + lines).utf8))
@@ -79,7 +79,9 @@ struct StoredJournal {
 
 extension StoredNode {
     /// Returns the unreadable records that would take ledgers offline at startup. Modifies nothing.
-    package static func unreadable(in volume: any Volume, owner: StoreHolder) throws -> [StoredLedgers.Unreadable] {
+    package static func unreadableRecords(in volume: any Volume, owner: StoreHolder) throws -> [StoredLedgers
+        .Unreadable]
+    {
         var stored = try StoredJournal(volume, now: .zero, wallClock: 0)
         try Journal.replayReadOnly(volume, identity: owner) { try stored.replay($0) }
         return stored.ledgers.unreadableLedgers
@@ -88,7 +90,9 @@ extension StoredNode {
     /// Makes the next start skip these records. The store gets a new ID, so that its incomplete replicas no longer
     /// count; other nodes may hold the missing data. Tasks that no other replica has are offered to the existing
     /// ledgers.
-    package static func leaveOut(_ records: [StoredLedgers.Unreadable], of volume: any Volume, seed: UInt64) throws {
+    package static func markRecordsSkipped(_ records: [StoredLedgers.Unreadable], of volume: any Volume, seed: UInt64)
+        throws
+    {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return }
         var identity = try DiskIdentity(bytes)
         identity.journal = identity.journal ?? identity.store
@@ -96,7 +100,7 @@ extension StoredNode {
         identity.store = StoreID(random.next())
         // Write the identity first, so that an incomplete replica never counts under the old store ID.
         try volume.replaceBlocking(identityFile, with: identity.fileBytes())
-        try StoredJournal.leaveOut(records, of: volume)
+        try StoredJournal.markRecordsSkipped(records, of: volume)
     }
 }
 

@@ -19,7 +19,9 @@ extension StoredNode {
     /// the directory has never been used.
     ///
     /// - Throws: The error that would prevent a node from starting with this directory.
-    package static func lastUse(of volume: any Volume) throws -> (node: NodeName, cluster: String, view: UInt64)? {
+    package static func lastNodeAndView(of volume: any Volume) throws -> (
+        node: NodeName, cluster: String, view: UInt64
+    )? {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return nil }
         let identity = try DiskIdentity(bytes)
         if identity.isOutdated { throw StoredNodeError(outdatedCopyMessage) }

@@ -136,7 +136,7 @@ package struct StoredNode: Sendable {
         closed = stored.ledgers.unreadableLedgers
         journal = recovered
         let files = try volume.list()
-        try volume.performBlocking(files.filter(ResultFile.isLeftOver).map { .remove($0) })
+        try volume.performBlocking(files.filter(ResultFile.isUnfinishedWrite).map { .remove($0) })
         results = files
         workerTypes = WorkerTypes(try volume.read(WorkerRequests.typesFileName, upTo: Limits.workerTypesBytes) ?? [])
     }

@@ -8,12 +8,12 @@ final class FullDiskCache: Sendable {
         Table<NodeName, String>(
             "full_disks", limit: Limits.members, age: Limits.fullDiskCacheTTL, whenFull: .dropOldest))
 
-    func record(_ directory: String, of name: NodeName, at now: Instant) {
+    func recordFullDisk(directory: String, of name: NodeName, at now: Instant) {
         directories.withLock { _ = $0.set(name, to: directory, at: now) }
     }
 
     /// Returns the node's data directory, or nil if the node has not reported a full disk recently.
-    func directory(of name: NodeName, at now: Instant) -> String? {
+    func fullDataDirectory(of name: NodeName, at now: Instant) -> String? {
         directories.withLock { $0.value(of: name, at: now) }
     }
 

@@ -39,7 +39,7 @@ struct NodeSubmissionService: SubmissionService {
     }
 
     private func validateAndSubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        if specs.allSatisfy(needsNoLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
+        if specs.allSatisfy(canAcceptWithoutLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
         if specs.contains(where: \.needsNewFeatureLevel), let rejection = await settingsService.raiseFeatureLevel() {
             let others = await validateAndSubmit(specs.filter { !$0.needsNewFeatureLevel })
             let rejected = specs.filter(\.needsNewFeatureLevel).map { _ in SubmissionOutcome.rejected(rejection) }
@@ -66,7 +66,7 @@ struct NodeSubmissionService: SubmissionService {
     }
 
     /// Returns whether a task can be accepted without looking up types or dependencies, which is true of most tasks.
-    private func needsNoLookup(_ spec: TaskSpec) -> Bool {
+    private func canAcceptWithoutLookup(_ spec: TaskSpec) -> Bool {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
             && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
             && (components.slots.serves(spec.type) || node.capabilities.taskTypesOfWorkers.contains(spec.type))
@@ -106,16 +106,16 @@ struct NodeSubmissionService: SubmissionService {
 
     /// Accepts as many leading tasks as this node has capacity for, and forwards the remainder.
     private func submitUpToCapacity(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        let count = await components.queue.capacity(for: specs)
+        let count = await components.queue.acceptableTaskCount(of: specs)
         guard count > 0, count < specs.count else {
             return await forwarder.forwardSubmission(
-                specs, after: .full(retryAfter: await components.queue.retryAfter(specs)))
+                specs, after: .full(retryAfter: await components.queue.secondsUntilCapacity(for: specs)))
         }
         let first = await validateAndSubmit(Array(specs.prefix(count)))
         let remainder = Array(specs.dropFirst(count))
         return first
             + (await forwarder.forwardSubmission(
-                remainder, after: .full(retryAfter: await components.queue.retryAfter(remainder))))
+                remainder, after: .full(retryAfter: await components.queue.secondsUntilCapacity(for: remainder))))
     }
 
     private func submitMixedBatch(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
@@ -168,7 +168,8 @@ struct NodeSubmissionService: SubmissionService {
         switch await components.queue.submit(workflow) {
         case .success(let tasks): return .accepted(tasks)
         case .failure(.unconfirmed(let ids)): return .rejected(.unconfirmed(ids[0]), step: nil)
-        case .failure(.full): reason = .full(retryAfter: await components.queue.retryAfter(workflow.steps.map(\.spec)))
+        case .failure(.full):
+            reason = .full(retryAfter: await components.queue.secondsUntilCapacity(for: workflow.steps.map(\.spec)))
         case .failure(.queueFull(let queue, _)): reason = .queueFull(queue, in: node.settings)
         case .failure(.diskFull):
             reason = .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)])

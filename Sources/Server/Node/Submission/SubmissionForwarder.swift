@@ -22,7 +22,7 @@ struct SubmissionForwarder: Sendable {
     /// of a queue's length counts against `Limits.forwardAttempts`.
     func forwardSubmission(_ specs: [TaskSpec], after rejection: SubmissionRejection) async -> [SubmissionOutcome] {
         var outcomes: [SubmissionOutcome] = []
-        for part in specs.parts(within: .forwardRequest, cost: \.cost).map(Array.init) {
+        for part in specs.splitIntoBatches(within: .forwardRequest, cost: \.cost).map(Array.init) {
             outcomes += await forwardBatch(part.count, isAtomic: false, after: rejection) { range, _ in
                 Array(part[range])
             }
@@ -58,7 +58,7 @@ struct SubmissionForwarder: Sendable {
         var outcomes: [SubmissionOutcome] = []
         var tries = 0
         for target in await forwardTargets() where tries < Limits.forwardAttempts {
-            if let directory = fullDisks.directory(of: target.id.name, at: node.now) {
+            if let directory = fullDisks.fullDataDirectory(of: target.id.name, at: node.now) {
                 rejection = rejection.combined(with: .diskFull([FullDisk(node: target.id.name, directory: directory)]))
                 continue
             }
@@ -82,7 +82,7 @@ struct SubmissionForwarder: Sendable {
                     isFirst = false
                     portion = portion.prefix(fitting)
                 case .diskFull(let directory):
-                    fullDisks.record(directory, of: target.id.name, at: node.now)
+                    fullDisks.recordFullDisk(directory: directory, of: target.id.name, at: node.now)
                     rejection = rejection.combined(
                         with: .diskFull([FullDisk(node: target.id.name, directory: directory)]))
                     break forwarding

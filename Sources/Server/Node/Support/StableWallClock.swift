@@ -7,7 +7,7 @@ struct StableWallClock {
     private var offsetMilliseconds: Int64?
     private var aheadSince: Instant?
 
-    mutating func timestamp(_ wall: Timestamp, boottime: Instant) -> Timestamp {
+    mutating func stabilizedTimestamp(_ wall: Timestamp, boottime: Instant) -> Timestamp {
         let up = boottime.nanoseconds / 1_000_000
         let present = wall.milliseconds - up
         guard let settled = offsetMilliseconds, present > settled + Limits.clockJumpThreshold.milliseconds else {

@@ -11,7 +11,8 @@ struct ArchivedTask {
     let failure: TaskFailure?
 
     init?(_ document: [UInt8]) {
-        guard let members = Self.members(of: document), let status = members["status"].flatMap(Self.unquotedString),
+        guard let members = Self.rawJSONMembers(of: document),
+            let status = members["status"].flatMap(Self.unquotedString),
             let known = TaskStatus(name: status)
         else { return nil }
         self.status = known
@@ -38,7 +39,7 @@ struct ArchivedTask {
 
     /// Splits a JSON object into the raw bytes of its members, without validating the values. `JSONPullParser` would
     /// reject the whole document because of a malformed payload or result, and dependent tasks would keep waiting.
-    static func members(of json: [UInt8]) -> [String: ArraySlice<UInt8>]? {
+    static func rawJSONMembers(of json: [UInt8]) -> [String: ArraySlice<UInt8>]? {
         guard json.first == UInt8(ascii: "{"), json.last == UInt8(ascii: "}") else { return nil }
         var members: [String: ArraySlice<UInt8>] = [:]
         var key: String?

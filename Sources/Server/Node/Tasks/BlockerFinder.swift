@@ -12,7 +12,9 @@ struct BlockerFinder: Sendable {
     private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
     private var workflowService: NodeWorkflowService { NodeWorkflowService(node: node) }
 
-    func explainOrder(_ inspection: TaskInspection, behind count: Int, at owner: NodeName) async -> Explanation {
+    func explainOrderingKeyWait(_ inspection: TaskInspection, behind count: Int, at owner: NodeName) async
+        -> Explanation
+    {
         // After a failover, the first task can stay blocked until the new owner has scanned it.
         guard count > 0 else {
             return Explanation(
@@ -25,10 +27,10 @@ struct BlockerFinder: Sendable {
             scope = spec.isSignal ? "for signal \"\(unique.key)\"" : "with deduplication key \"\(unique.key)\""
         }
         if let firing = spec.firing { scope = "of schedule \"\(firing.schedule)\"" }
-        let start = "Waiting for \(MessageText.count(count, "earlier task")) \(scope)"
+        let start = "Waiting for \(MessageText.formatCount(count, "earlier task")) \(scope)"
         var explanation = Explanation(reason: .order, detail: start + ".")
         var headID = inspection.head
-        if headID == nil { headID = await searchForHead(of: spec, at: owner) }
+        if headID == nil { headID = await findFirstTaskOfOrderingKey(of: spec, at: owner) }
         if let headID {
             var head = Blocker(.task, id: headID)
             if let found = await finder.inspectTask(headID, at: owner) {
@@ -43,7 +45,7 @@ struct BlockerFinder: Sendable {
     }
 
     /// An owner of version 1.2 does not report the first task of an ordering key, so its task list is searched instead.
-    private func searchForHead(of spec: TaskSpec, at owner: NodeName) async -> TaskID? {
+    private func findFirstTaskOfOrderingKey(of spec: TaskSpec, at owner: NodeName) async -> TaskID? {
         guard await node.rpc.peerSupports(owner) else { return nil }
         // The head is usually the key's only task that is not blocked, so the long list of blocked tasks comes last.
         let passes: [Set<TaskStatus>] = [[.scheduled, .pending, .processing], [.blocked]]
@@ -194,12 +196,13 @@ extension TaskRecord {
         if isSuspended {
             let names = awaited.filter(\.isOpen).map { $0.signal.map { "signal \"\($0)\"" } ?? "task \($0.id)" }
             return names.count > 3
-                ? "\(names.count) tasks and signals" : MessageText.list(names, conjunction: awaitsAny ? "or" : "and")
+                ? "\(names.count) tasks and signals"
+                : MessageText.formatList(names, conjunction: awaitsAny ? "or" : "and")
         }
         if let signal = unsentSignals.first {
             return "signal \"\(signal)\"" + (open.count > 1 ? " and \(open.count - 1) more" : "")
         }
-        if !open.isEmpty { return MessageText.count(open.count, "task") }
+        if !open.isEmpty { return MessageText.formatCount(open.count, "task") }
         if spec.isWorkflow { return "the workflow's steps to finish" }
         if awaitsGroup { return "the steps of group \"\(spec.join?.group ?? "")\"" }
         if spec.isGate { return "the last part of the workflow to be submitted" }

@@ -7,7 +7,7 @@ extension Call {
     /// Returns a task's record, once the task has finished or the requested wait has elapsed.
     static var lookup: Call<LookupRequest, LookupReply> {
         .init(.lookup, from: .members, .lookupRequest, .lookupReply, deferredBy: \.queue) { queue, request, _, reply in
-            queue.lookup(request.id, wait: min(max(request.wait, .zero), .seconds(Limits.waitSeconds)), reply)
+            queue.lookUpTask(request.id, wait: min(max(request.wait, .zero), .seconds(Limits.waitSeconds)), reply)
         }
     }
 
@@ -27,7 +27,7 @@ extension Call {
     /// Returns a task's history and wait cause. The reply is nil if the node does not own the task, or may not report
     /// on it yet.
     static var inspect: Call<TaskID, TaskInspection?> {
-        .init(.inspect, from: .members, .taskID, .inspection, by: \.queue) { queue, id, _ in queue.inspect(id) }
+        .init(.inspect, from: .members, .taskID, .inspection, by: \.queue) { queue, id, _ in queue.inspectTask(id) }
     }
 
     static var cancel: Call<TaskID, CancelReply> {

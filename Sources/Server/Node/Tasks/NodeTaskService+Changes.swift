@@ -10,7 +10,7 @@ extension NodeTaskService {
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
 
     func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
-        let task = try await finder.findTask(id, wait: .zero).get()
+        let task = try await finder.findTask(id, wait: .zero).requireSnapshot()
         guard !task.status.isFinal else { return .finished(task) }
         let owner = task.owner ?? node.name
         guard case .success(let reply) = await node.rpc.call(.cancel, id, at: owner, within: .seconds(5)) else {
@@ -31,7 +31,7 @@ extension NodeTaskService {
         if case .retryWithPayloads = change, await settingsService.raiseFeatureLevel() != nil {
             throw .unavailable("not all nodes have confirmed that they can retry workflows; try again")
         }
-        let task = try await finder.findTask(id, wait: .zero).get()
+        let task = try await finder.findTask(id, wait: .zero).requireSnapshot()
         let owner = task.owner ?? node.name
         if let payloads = change.newPayloads, let part = task.spec.workflow, part.isStep, !task.spec.isSubscriptionTask,
             task.status.isFinal, task.status != .completed
@@ -43,7 +43,7 @@ extension NodeTaskService {
                     .retryWithPayloads(payloads.map { NewPayload(ref: part.ref, payload: $0.payload) }),
                     to: part.workflow)
             {
-                return .applied(try await finder.findTask(id, wait: .zero).get())
+                return .applied(try await finder.findTask(id, wait: .zero).requireSnapshot())
             }
         }
         switch await node.rpc.call(

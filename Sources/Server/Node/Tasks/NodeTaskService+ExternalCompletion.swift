@@ -18,7 +18,7 @@ extension NodeTaskService {
         while true {
             let task: TaskSnapshot
             do throws(TaskLookupError) {
-                task = try await finder.findTask(id, wait: .zero).get()
+                task = try await finder.findTask(id, wait: .zero).requireSnapshot()
             } catch {
                 if case .unavailable = error, node.now < deadline, !Task.isCancelled {
                     await node.scheduler.sleep(for: Limits.keyRetryDelay)

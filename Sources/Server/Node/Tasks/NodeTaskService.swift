@@ -57,7 +57,7 @@ struct NodeTaskService: TaskService {
         var tasksByID: [TaskID: ListedTask] = [:]
         for (name, reply) in responses.sorted(by: { $0.key < $1.key }) {
             for (index, record) in reply.tasks.enumerated() {
-                if let known = tasksByID[record.id], progressRank(of: known.record) >= progressRank(of: record) {
+                if let known = tasksByID[record.id], lifecycleRank(of: known.record) >= lifecycleRank(of: record) {
                     continue
                 }
                 tasksByID[record.id] = (record, name, index < reply.reasons.count ? reply.reasons[index] : nil)
@@ -93,7 +93,7 @@ struct NodeTaskService: TaskService {
 }
 
 /// Returns a value that never decreases over a task's lifetime, used to pick the newer of two records.
-private func progressRank(of record: TaskRecord) -> (UInt32, Int, UInt32) {
+private func lifecycleRank(of record: TaskRecord) -> (UInt32, Int, UInt32) {
     (record.run, record.status.isFinal ? 1 : 0, record.attempts)
 }
 

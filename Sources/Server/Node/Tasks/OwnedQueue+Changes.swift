@@ -6,11 +6,11 @@ import ApusWire
 /// Handles client requests to inspect, change or retry owned tasks.
 extension OwnedQueue {
     /// Returns a task's diagnostic state, or nil if this node does not own the task or its state is not visible yet.
-    func inspect(_ id: TaskID) -> TaskInspection? {
+    func inspectTask(_ id: TaskID) -> TaskInspection? {
         guard let record = owner.task(id), owner.isVisible(record) else { return nil }
         return TaskInspection(
             record: record.summaryWithHistory,
-            accepter: owner.ledger(of: id).flatMap { view?.ledger($0)?.founder.name },
+            accepter: owner.ledger(containing: id).flatMap { view?.ledger($0)?.founder.name },
             cause: owner.waitCause(of: record, at: node.now), notReadyReason: notReadyReason,
             head: owner.blockingLaneHead(of: record)
         )
@@ -29,7 +29,7 @@ extension OwnedQueue {
         whenCommitted(number) { isCommitted in
             // The commit failed, so the task may have another owner now.
             guard isCommitted else { return reply(TaskChangeReply(decision: .unsettled, record: nil)) }
-            self.whenVisible(request.task) { reply(TaskChangeReply(decision: .done, record: $0)) }
+            self.replyWhenTaskIsVisible(request.task) { reply(TaskChangeReply(decision: .done, record: $0)) }
         }
         scheduleTurn()
     }

@@ -13,7 +13,7 @@ extension OwnedQueue {
             return reply(.unavailable)
         }
         guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }
-        let retryAfter = UInt32(clamping: owner.retryAfter(request.specs))
+        let retryAfter = UInt32(clamping: owner.secondsUntilCapacity(for: request.specs))
         guard !node.ledgerWriter.isCongested else {
             logDiskCongestion()
             return reply(.full(retryAfter: retryAfter))
@@ -24,7 +24,7 @@ extension OwnedQueue {
                 request.specs, ids: request.ids, isResend: request.isResend, home: request.home, request: number,
                 at: node.now)
             placement.whenReplicated(number, in: request.home, on: self) { isCommitted in
-                reply(isCommitted ? .decided(decisions, holders: self.owner.holders(of: request.home)) : nil)
+                reply(isCommitted ? .decided(decisions, holders: self.owner.replicaNodes(of: request.home)) : nil)
             }
             scheduleTurn()
         } catch {
@@ -33,7 +33,7 @@ extension OwnedQueue {
             case .moving: reply(.moving)
             case .full: reply(.full(retryAfter: retryAfter))
             case .keysFull:
-                reply(.keysFull(retryAfter: UInt32(owner.retryAfterKeys(of: request.home, at: node.now))))
+                reply(.keysFull(retryAfter: UInt32(owner.secondsUntilKeyCapacity(in: request.home, at: node.now))))
             }
         }
     }

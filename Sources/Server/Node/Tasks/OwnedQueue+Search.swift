@@ -7,7 +7,7 @@ extension OwnedQueue {
     func listTasks(_ request: ListRequest, _ reply: @escaping @Sendable (ListReply) -> Void) {
         let limit = min(Int(request.limit), Limits.pageTasks + 1)
         let (terms, filter) = (owner.terms, TaskFilter(request))
-        func visibleMatch(_ record: TaskRecord) -> TaskRecord? {
+        func visibleRecordIfMatching(_ record: TaskRecord) -> TaskRecord? {
             let record = visibleRecord(record)
             return record.spec.isWorkflow == request.listsWorkflows
                 && filter.matches(record, at: node.timestamp, on: self) ? record : nil
@@ -15,7 +15,7 @@ extension OwnedQueue {
         func sendPage(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil) {
             reply(
                 ListReply(
-                    tasks: tasks.map { owner.withProgress($0).summary }, stoppedAt: stoppedAt,
+                    tasks: tasks.map { owner.recordWithLatestProgress($0).summary }, stoppedAt: stoppedAt,
                     covered: ledgersOwned(since: terms), reasons: tasks.map { owner.waitReason(of: $0) }
                 ).truncatedToFit)
         }
@@ -23,7 +23,7 @@ extension OwnedQueue {
             let ids = request.ids.filter { id in
                 request.before.map { id < $0 } ?? true && request.since.map { id.createdAt >= $0 } ?? true
             }
-            let tasks = Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(visibleMatch) }
+            let tasks = Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(visibleRecordIfMatching) }
             if let retry = request.retry { startTrackingRetry(retry, of: tasks) }
             return sendPage(Array(tasks.prefix(limit)))
         }
@@ -31,7 +31,9 @@ extension OwnedQueue {
         if request.isDeadLetterQuery, !owner.isRecovering {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
             return node.steps.run { [self] in
-                let isOver = owner.inspector.search(&search) { filter.matches($0, at: node.timestamp, on: self) }
+                let isOver = owner.inspector.advanceDeadLetterSearch(&search) {
+                    filter.matches($0, at: node.timestamp, on: self)
+                }
                 if isOver { sendPage(search.tasks) }
                 return isOver
             }
@@ -40,7 +42,7 @@ extension OwnedQueue {
             before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
         search.scope = request.reading
         node.steps.run { [self] in
-            let isOver = owner.inspector.search(&search, select: visibleMatch)
+            let isOver = owner.inspector.advanceTaskSearch(&search, select: visibleRecordIfMatching)
             if isOver { sendPage(search.tasks, stoppedAt: search.stoppedAt) }
             return isOver
         }
@@ -98,7 +100,7 @@ extension OwnedQueue {
     }
 
     func retryCounts(for number: UInt64) -> TaskCounts {
-        node.meters.onLoop.retries.counts(of: number) { owner.ledger(of: $0) != nil }
+        node.meters.onLoop.retries.taskCounts(inRetry: number) { owner.ledger(containing: $0) != nil }
     }
 }
 

@@ -47,7 +47,7 @@ struct TaskExplainer: Sendable {
             explanation.until = inspection.record.isSuspended ? due : nil
             explanation.waitsFor = inspection.record.pendingParents
             return explanation
-        case .order(let count): return await blockerFinder.explainOrder(inspection, behind: count, at: owner)
+        case .order(let count): return await blockerFinder.explainOrderingKeyWait(inspection, behind: count, at: owner)
         case .fence(let until):
             return Explanation(
                 reason: .fenced,
@@ -59,16 +59,16 @@ struct TaskExplainer: Sendable {
         case .queueLimited(let shortage): return await explainLimit(shortage, of: queue)
         case .breakerOpen(let state): return explainBreaker(state, of: type, at: owner)
         case .typeLimited:
-            let maximum = node.settings?.type(type).concurrency ?? 0
+            let maximum = node.settings?.typeSettings(named: type).concurrency ?? 0
             return limitExplanation(
                 .typeLimit,
-                "Type \"\(type)\" is at its concurrency limit of \(MessageText.count(maximum, "task")) on \(owner).",
+                "Type \"\(type)\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")) on \(owner).",
                 type: type, value: Double(maximum))
         case .ownerPaused:
             let reason = inspection.notReadyReason.map { ": \($0)" } ?? ""
             return Explanation(
                 reason: .ownerPaused, detail: "The task's owner, \(owner), cannot start tasks right now\(reason).")
-        case .awaitingIsolation, .behind, .next: return await explainReady(inspection.cause, task, owner)
+        case .awaitingIsolation, .behind, .next: return await explainReadyTaskWait(inspection.cause, task, owner)
         }
     }
 
@@ -76,7 +76,8 @@ struct TaskExplainer: Sendable {
         Timestamp(milliseconds: node.timestamp.milliseconds + (instant - node.now).milliseconds)
     }
 
-    private func explainReady(_ cause: WaitCause, _ task: TaskSnapshot, _ owner: NodeName) async -> Explanation {
+    private func explainReadyTaskWait(_ cause: WaitCause, _ task: TaskSnapshot, _ owner: NodeName) async -> Explanation
+    {
         let (queue, type) = (task.spec.queue, task.spec.type)
         if let detail = await unservedDeclarationMessage(for: type) {
             return Explanation(reason: .next, detail: detail, ahead: 0)
@@ -85,7 +86,7 @@ struct TaskExplainer: Sendable {
             guard node.capabilities.taskTypesOfWorkers.contains(type) else {
                 return Explanation(reason: .noHandler, detail: "No reachable node has a handler for type \"\(type)\".")
             }
-            return explainWorkerWait(await workerAvailability(for: task), await tasksAhead(of: task, owner))
+            return explainWorkerWait(await describeWorkerAvailability(for: task), await tasksAhead(of: task, owner))
         }
         if node.queuesServedByNodes?.contains(queue) == false {
             return Explanation(
@@ -95,7 +96,8 @@ struct TaskExplainer: Sendable {
         case .behind(let count, let isMore):
             return Explanation(
                 reason: .behind,
-                detail: "Queued behind \(isMore ? "at least " : "")\(MessageText.count(count, "task")) on \(owner), "
+                detail:
+                    "Queued behind \(isMore ? "at least " : "")\(MessageText.formatCount(count, "task")) on \(owner), "
                     + "in order of priority, age and fairness key.", ahead: count)
         case .awaitingIsolation:
             return Explanation(
@@ -132,7 +134,7 @@ struct TaskExplainer: Sendable {
 
     static let incompleteExplanation = "the explanation of why a task is waiting omits some details"
 
-    private func workerAvailability(for task: TaskSnapshot) async -> String {
+    private func describeWorkerAvailability(for task: TaskSnapshot) async -> String {
         let (type, queue) = (task.spec.type, task.spec.queue)
         let workers = await fanOut.collectStatuses().workerList.workers.filter { worker in
             worker.state == .alive && (worker.taskTypes.contains(type) || worker.hasMoreTypes)
@@ -156,7 +158,7 @@ struct TaskExplainer: Sendable {
         return Explanation(
             reason: .behind,
             detail:
-                "\(availability) Queued behind \(ahead.isMore ? "at least " : "")\(MessageText.count(count, "task")) "
+                "\(availability) Queued behind \(ahead.isMore ? "at least " : "")\(MessageText.formatCount(count, "task")) "
                 + "of the same type (\(parts.joined(separator: ", "))).", ahead: count)
     }
 
@@ -172,10 +174,11 @@ struct TaskExplainer: Sendable {
     }
 
     private func explainBreaker(_ state: BreakerState, of type: String, at owner: NodeName) -> Explanation {
-        let failures = node.settings?.type(type).breaker?.failures
+        let failures = node.settings?.typeSettings(named: type).breaker?.failures
         let value = failures.map { Double($0) }
         let subject = "The circuit breaker for type \"\(type)\" on \(owner)"
-        let cause = "after " + (failures.map { MessageText.count($0, "consecutive failure") } ?? "repeated failures")
+        let cause =
+            "after " + (failures.map { MessageText.formatCount($0, "consecutive failure") } ?? "repeated failures")
         switch state {
         case .open(let instant):
             let until = timestamp(of: instant)
@@ -206,15 +209,15 @@ struct TaskExplainer: Sendable {
             if perSecond > 0, ready > 0 {
                 // The count comes from peers, so it is capped before the conversion.
                 let seconds = Int(min(Double(ready) / perSecond, 1e9).rounded(.up))
-                detail += " With \(MessageText.count(ready, "task")) ready, this one should start within "
-                detail += "\(MessageText.duration(.seconds(seconds)))."
+                detail += " With \(MessageText.formatCount(ready, "task")) ready, this one should start within "
+                detail += "\(MessageText.formatDuration(.seconds(seconds)))."
             }
             return limitExplanation(.rateLimit, detail, queue: queue, value: rate)
         case .concurrency:
             let maximum = limits?.concurrency ?? 0
             return limitExplanation(
                 .concurrency,
-                "Queue \"\(queue)\" is at its concurrency limit of \(MessageText.count(maximum, "task")).",
+                "Queue \"\(queue)\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")).",
                 queue: queue, value: Double(maximum))
         case .learning, .noHome:
             var explanation = Explanation(
@@ -243,9 +246,9 @@ struct TaskExplainer: Sendable {
     /// Returns an explanation for tasks of a declared type that no worker has served yet. Returns nil for any other
     /// type.
     private func unservedDeclarationMessage(for type: String) async -> String? {
-        guard let since = await components.workerRequests.types.declaredAt(type) else { return nil }
+        guard let since = await components.workerRequests.types.declarationTime(of: type) else { return nil }
         return
-            "No worker has served type \"\(type)\" since it was declared \(MessageText.duration(node.timestamp - since)) ago. Start a worker for it."
+            "No worker has served type \"\(type)\" since it was declared \(MessageText.formatDuration(node.timestamp - since)) ago. Start a worker for it."
     }
 }
 
@@ -253,6 +256,6 @@ extension MessageText {
     /// Formats the time until `time` as `in 8m`, or as `now` if the time has passed.
     static func timeUntil(_ time: Timestamp?, from now: Timestamp) -> String {
         guard let time, time > now else { return "now" }
-        return "in \(duration(time - now + .milliseconds(999)))"
+        return "in \(formatDuration(time - now + .milliseconds(999)))"
     }
 }

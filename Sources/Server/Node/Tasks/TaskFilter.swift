@@ -68,7 +68,7 @@ extension ListRequest {
         guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
         guard error != nil || group != nil else { return true }
         guard let failure = record.failure else { return false }
-        if let group, ErrorCause(of: failure).group(of: record.spec.type) != group { return false }
+        if let group, ErrorCause(of: failure).errorGroupID(forTaskType: record.spec.type) != group { return false }
         guard let error else { return true }
         return failure.type == error || failure.message.contains(error) || ErrorCause(of: failure).pattern == error
             || ErrorPattern.isPattern(error) && ErrorPattern(of: failure.message).text == error

@@ -101,7 +101,7 @@ struct TaskFinder: Sendable {
     ) async throws(TaskLookupError) -> (Value, task: TaskSnapshot, owner: NodeName) {
         let startedAt = node.now
         while true {
-            let snapshot = try await findTask(id, wait: .zero).get()
+            let snapshot = try await findTask(id, wait: .zero).requireSnapshot()
             let owner = snapshot.owner ?? node.name
             if let value = await query(snapshot, owner) { return (value, snapshot, owner) }
             guard node.now - startedAt < Limits.ownerRetryTimeout else {

@@ -41,7 +41,7 @@ extension Call {
     /// Notifies an executor that these outcomes are committed, so it may discard them.
     static var outcomesCommitted: Call<[AttemptID], Void> {
         .init(.settled, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
-            slots.handleSettled(attempts)
+            slots.handleOutcomesSettled(attempts)
         }
     }
 
@@ -54,7 +54,7 @@ extension Call {
 
     static var stopAttempts: Call<[AttemptID], Void> {
         .init(.stop, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
-            for attempt in attempts { slots.stop(attempt) }
+            for attempt in attempts { slots.stopAttempt(attempt) }
         }
     }
 

@@ -94,11 +94,11 @@ actor SlotPool {
     /// Stops starting tasks and releases all unstarted leases.
     func drain() {
         isDraining = true
-        releaseUnstarted()
+        releaseUnstartedLeases()
     }
 
     /// Returns all unstarted leases to their owners.
-    func releaseUnstarted() {
+    func releaseUnstartedLeases() {
         var effects: [LeaseEffect] = []
         holder.releaseHeldAssignments(into: &effects)
         perform(effects)
@@ -111,7 +111,7 @@ actor SlotPool {
         var effects: [LeaseEffect] = []
         holder.setFenced(!isValid, timestamp: node.timestamp, into: &effects)
         perform(effects)
-        if isValid { reportAndSteal() } else { releaseUnstarted() }
+        if isValid { reportAndSteal() } else { releaseUnstartedLeases() }
     }
 
     func install(_ view: View) {
@@ -201,15 +201,15 @@ actor SlotPool {
         return HeldAttempts(held: held, missing: missing)
     }
 
-    func stop(_ attempt: AttemptID) {
+    func stopAttempt(_ attempt: AttemptID) {
         var effects: [LeaseEffect] = []
-        holder.stop(attempt, timestamp: node.timestamp, into: &effects)
+        holder.stopAttempt(attempt, timestamp: node.timestamp, into: &effects)
         perform(effects)
     }
 
     private func perform(_ effects: [LeaseEffect]) {
         var mayCrashProcess = false
-        for case .run(let assignment) in effects where !isOwn(assignment.ledger) {
+        for case .run(let assignment) in effects where !isOwnLedger(assignment.ledger) {
             newlyStarted.append(assignment.attempt)
             if let owner = owner(of: assignment.ledger) { tasksRunByOwner[owner, default: 0] += 1 }
             mayCrashProcess = mayCrashProcess || isolableTypes.contains(assignment.spec.type)
@@ -373,7 +373,7 @@ actor SlotPool {
 
     // MARK: Reports
 
-    func handleSettled(_ attempts: [AttemptID]) {
+    func handleOutcomesSettled(_ attempts: [AttemptID]) {
         holder.removeSettledReports(attempts)
         for attempt in attempts { firstReported[attempt] = nil }
     }
@@ -385,7 +385,7 @@ actor SlotPool {
     }
 
     func owner(of ledger: LedgerID) -> NodeName? { view?.ledger(ledger)?.primary.name }
-    private func isOwn(_ ledger: LedgerID) -> Bool { owner(of: ledger) == node.name }
+    private func isOwnLedger(_ ledger: LedgerID) -> Bool { owner(of: ledger) == node.name }
 
     /// Reports this turn's starts and outcomes to their owners, and sends steal requests.
     func reportAndSteal() {
@@ -433,13 +433,13 @@ actor SlotPool {
             for report in batch { firstReported[report.attempt] = isSent ? firstReported[report.attempt] ?? now : nil }
         }
         if !undeliverable.isEmpty {
-            logUndeliverable(undeliverable)
-            handleSettled(undeliverable)
+            logUndeliverableOutcomes(undeliverable)
+            handleOutcomesSettled(undeliverable)
         }
     }
 
     /// Logs outcomes that are discarded undelivered. Their tasks run again if they still exist.
-    private func logUndeliverable(_ attempts: [AttemptID]) {
+    private func logUndeliverableOutcomes(_ attempts: [AttemptID]) {
         for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).sorted(by: { $0.key < $1.key }) {
             let ids = attempts.prefix(Limits.loggedTaskIDs).map { "\($0.id)" }.joined(separator: ", ")
             node.logger.warning(
@@ -475,7 +475,8 @@ actor SlotPool {
     private var slotsFreeingSoon: Int {
         let now = node.now
         return runs.values.count { run in
-            durations.isMeasured(run.taskType) && now - run.startedAt <= durations.mean(of: run.taskType) * 2
+            durations.hasSamples(forType: run.taskType)
+                && now - run.startedAt <= durations.meanDuration(ofType: run.taskType) * 2
         }
     }
 
@@ -485,9 +486,9 @@ actor SlotPool {
         }
         let own = Thief.LocalLoad(
             slots: holder.slots, freeSlots: holder.freeSlots, soonFreeSlots: slotsFreeingSoon, held: holder.heldCount,
-            heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.mean(of: $1) }, ready: queue.ready,
+            heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.meanDuration(ofType: $1) }, ready: queue.ready,
             headPriority: queue.head, isPaused: queue.isPaused || isDraining)
-        for request in thief.makeRequests(own, at: node.now) {
+        for request in thief.makeStealRequests(for: own, at: node.now) {
             guard let minimum = Priority(Int(request.minimumPriority)) else { continue }
             node.rpc.notify(.steal, StealRequest(wanted: request.wanted, minimumPriority: minimum), to: request.victim)
         }

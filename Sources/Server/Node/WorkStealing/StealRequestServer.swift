@@ -25,7 +25,8 @@ final class StealRequestServer: @unchecked Sendable {
     func removeRequest(of thief: NodeID) { parked.remove(thief) }
 
     func handleStealRequest(_ request: StealRequest, from thief: NodeID, on queue: isolated OwnedQueue) {
-        parked.park(thief, wanted: request.wanted, minimumPriority: request.minimumPriority.rawValue, at: node.now)
+        parked.enqueueRequest(
+            from: thief, wanted: request.wanted, minimumPriority: request.minimumPriority.rawValue, at: node.now)
         queue.scheduleTurn()
     }
 
@@ -54,11 +55,11 @@ final class StealRequestServer: @unchecked Sendable {
                 unserved.append(request)
             }
         }
-        for request in unserved { parked.putBack(request) }
+        for request in unserved { parked.requeue(request) }
     }
 
     func sendGrant(_ assignments: [Assignment], to thief: NodeID, on queue: isolated OwnedQueue) {
-        let grant = Grant(load: queue.load(), view: queue.view?.number ?? 0, assignments: assignments)
+        let grant = Grant(load: queue.loadDigest(), view: queue.view?.number ?? 0, assignments: assignments)
         node.rpc.call(.grant, grant, at: thief, within: .seconds(1)) { result in
             guard case .failure = result else { return }
             queue.onLoop { $0.owner.handleGrantFailure(assignments.map(\.attempt)) }

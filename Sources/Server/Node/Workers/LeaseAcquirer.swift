@@ -82,7 +82,8 @@ struct LeaseAcquirer: Sendable {
             let remainder = wanted - round.tasks.count
             var portions =
                 needsMore
-                ? await components.workerRequests.choosePortions(remainder, for: interest, hasWaited: hasWaited) : []
+                ? await components.workerRequests.selectTasksByOwner(remainder, for: interest, hasWaited: hasWaited)
+                : []
             needsMore = !portions.isEmpty
             for owner in ownersToContact.sorted() where !portions.contains(where: { $0.owner == owner }) {
                 portions.append(OfferBook.Selection(owner: owner, wanted: 0))
@@ -112,7 +113,7 @@ struct LeaseAcquirer: Sendable {
         let best = await concurrentMap(Set(view.ledgers.map(\.primary.name)).sorted()) { [self] owner in
             let response = await node.rpc.call(
                 .acquireLeases, offersRequest, at: owner,
-                within: Limits.freshOfferTimeout + node.links.roundTripTimes.allowance(to: owner))
+                within: Limits.freshOfferTimeout + node.links.roundTripTimes.requestLatencyAllowance(to: owner))
             return node.valueOrLog(
                 response, at: .request, "this lease request gives the worker no tasks from node \(owner)")?.offers?
                 .tasks.first

@@ -86,7 +86,7 @@ struct NodeTaskTypeService: TaskTypeService {
     /// returns true if this cannot be determined now.
     func isInUse(_ type: String) async -> Bool {
         let settings = node.settings
-        if settings?.type(type).endpoint != nil { return true }
+        if settings?.typeSettings(named: type).endpoint != nil { return true }
         let templates = (settings?.schedules.map(\.task) ?? []) + (settings?.subscriptions.map(\.task) ?? [])
         for template in templates {
             // Dropped: an undecodable task might have this type, so the type is kept.

@@ -23,9 +23,9 @@ extension NodeWorkerService {
 
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
-        let portions = await components.workerRequests.choosePortions(
+        let portions = await components.workerRequests.selectTasksByOwner(
             request.limit - held.count, of: owner, for: interest, hasWaited: false)
-        async let leased = leasePortions(
+        async let leased = leaseSelectedTasks(
             portions, for: interest, LeaseAcquirer.LeaseRound(request, held, isFullReport: false, view))
         let (verdicts, tasks) = await (reportOutcomes(outcomes), leased)
         if !tasks.isEmpty {
@@ -49,7 +49,7 @@ extension NodeWorkerService {
         return view.ledger(ledger)?.primary.name
     }
 
-    private func leasePortions(
+    private func leaseSelectedTasks(
         _ portions: [OfferBook.Selection], for interest: OfferInterest, _ round: LeaseAcquirer.LeaseRound
     )
         async

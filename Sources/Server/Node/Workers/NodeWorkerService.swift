@@ -18,7 +18,9 @@ struct NodeWorkerService: WorkerService {
 
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
-        if let app = request.info.app { components.history.markWorkerVersion(version: app, serving: request.taskTypes) }
+        if let app = request.info.app {
+            components.history.addDeployAnnotation(workerVersion: app, serving: request.taskTypes)
+        }
         let response = await handleLeaseRequest(request)
         node.workerPresence.recordResponse(requestID, isDisconnected: Task.isCancelled, at: node.now)
         return response
@@ -84,7 +86,7 @@ struct NodeWorkerService: WorkerService {
             let timeout = min(remaining, request.leaseDuration / 3, needsRenewal ? Limits.leaseCacheTTL : remaining)
             await components.workerRequests.waitForWakeup(
                 poll, for: interest, atMost: timeout, isEager: misses <= Limits.eagerPollMisses)
-            let update = await components.workerRequests.takeUpdates(poll)
+            let update = await components.workerRequests.takePollUpdates(poll)
             if !update.finished.isEmpty { misses = 0 }
             held.removeAll { update.finished.contains($0) }
             mustContactOwners = update.isUpdateDue
@@ -162,7 +164,9 @@ struct NodeWorkerService: WorkerService {
         }
         let parts = owners.sorted { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }.flatMap { owner, reports in
             owner.map { owner in
-                reports.parts(within: .reports, cost: \.report.report.cost).map { (owner: owner, reports: Array($0)) }
+                reports.splitIntoBatches(within: .reports, cost: \.report.report.cost).map {
+                    (owner: owner, reports: Array($0))
+                }
             } ?? []
         }
         let responses = await concurrentMap(parts) { [self] part in

@@ -58,8 +58,8 @@ final class WorkerLeaseServer: @unchecked Sendable {
         }
         for ledger in ledgers {
             let request = queue.commits.nextRequestNumber()
-            queue.owner.whenCommitted(request, in: ledger)
-            queue.whenCommitted(request) { isCommitted in collector.add { if isCommitted { $0.insert(ledger) } } }
+            queue.owner.acknowledgeAfterCommit(request: request, in: ledger)
+            queue.whenCommitted(request) { isCommitted in collector.addPart { if isCommitted { $0.insert(ledger) } } }
         }
     }
 
@@ -110,12 +110,12 @@ final class WorkerLeaseServer: @unchecked Sendable {
                 report.report, of: report.holder, request: request, at: node.now, timestamp: node.timestamp,
                 into: &queue.effects)
             guard isTaken else {
-                verdicts.add { _ in }
+                verdicts.addPart { _ in }
                 continue
             }
             queue.whenCommitted(request) { isCommitted in
                 let verdict = isCommitted ? self.verdict(for: report.report, on: queue) : nil
-                verdicts.add { $0[index] = verdict }
+                verdicts.addPart { $0[index] = verdict }
             }
         }
         queue.scheduleTurn()
@@ -132,7 +132,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
             update.update, from: update.holder, at: node.now, timestamp: node.timestamp)
         if response == .recorded, update.update.checkpoint != nil {
             let request = queue.commits.nextRequestNumber()
-            queue.owner.whenCommitted(request, in: update.update.attempt.ledger)
+            queue.owner.acknowledgeAfterCommit(request: request, in: update.update.attempt.ledger)
             queue.whenCommitted(request) { isCommitted in reply(isCommitted ? .recorded : nil) }
         } else {
             reply(response)
@@ -162,7 +162,7 @@ private final class PartCollector<Value>: @unchecked Sendable {
         self.done = done
     }
 
-    func add(_ change: (inout Value) -> Void) {
+    func addPart(_ change: (inout Value) -> Void) {
         change(&value)
         remaining -= 1
         if remaining == 0 { done(value) }

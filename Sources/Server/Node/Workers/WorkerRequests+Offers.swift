@@ -30,7 +30,8 @@ extension WorkerRequests {
     /// - Parameters:
     ///   - owner: if set, the selection stops before the first task of any other owner.
     ///   - hasWaited: whether the worker has already waited for a wakeup in this poll.
-    func choosePortions(_ wanted: Int, of owner: NodeName? = nil, for interest: OfferInterest, hasWaited: Bool) async
+    func selectTasksByOwner(_ wanted: Int, of owner: NodeName? = nil, for interest: OfferInterest, hasWaited: Bool)
+        async
         -> [OfferBook.Selection]
     {
         ensureOfferBook(interest)
@@ -95,7 +96,7 @@ extension WorkerRequests {
     // MARK: Fetching offers
 
     private func offerTimeout(for owner: NodeName) -> Duration {
-        Limits.offerTimeout + node.links.roundTripTimes.allowance(to: owner)
+        Limits.offerTimeout + node.links.roundTripTimes.requestLatencyAllowance(to: owner)
     }
 
     /// Requests new offers from the owners, and returns once all owners worth waiting for have responded or timed out.

@@ -15,7 +15,7 @@ extension WorkerRequests {
     func registerServedTypes(_ names: [String], renewing: Bool = true) -> [String] {
         let (updates, rejected) = types.markServed(
             names, at: node.timestamp, renewingAfter: renewing ? typeMaintenanceInterval : nil)
-        persistAndBroadcast(updates)
+        persistAndBroadcastTypes(updates)
         // The worker repeats its types in every request, so log only when the rejected types change.
         if !rejected.isEmpty, rejected != rejectedTypes {
             rejectedTypes = rejected
@@ -32,14 +32,14 @@ extension WorkerRequests {
     /// Declares task types before any worker serves them. Returns false if the type limit does not allow all of them.
     func declareTypes(_ names: [String]) -> Bool {
         let (updates, rejected) = types.declare(names, at: node.timestamp)
-        persistAndBroadcast(updates)
+        persistAndBroadcastTypes(updates)
         return rejected.isEmpty
     }
 
     /// Deletes a task type. Returns false if the type is unknown or already deleted.
     func deleteType(_ type: String) -> Bool {
         guard let updates = types.delete(type, at: node.timestamp) else { return false }
-        persistAndBroadcast([updates])
+        persistAndBroadcastTypes([updates])
         return true
     }
 
@@ -50,11 +50,11 @@ extension WorkerRequests {
 
     var knownTypes: [WorkerTypes.Entry] { types.all.filter { !$0.isDeleted } }
 
-    func mergeTypes(_ others: [WorkerTypes.Entry]) { persistAndBroadcast(types.merge(others)) }
+    func mergeTypes(_ others: [WorkerTypes.Entry]) { persistAndBroadcastTypes(types.merge(others)) }
 
     /// Saves the types to disk and sends the updates to all peers. A peer that already has an update does not forward
     /// it again.
-    private func persistAndBroadcast(_ updates: [WorkerTypes.Entry]) {
+    private func persistAndBroadcastTypes(_ updates: [WorkerTypes.Entry]) {
         guard !updates.isEmpty else { return }
         node.capabilities.taskTypesOfWorkers = types.served
         node.platform.volume.replace(Self.typesFileName, with: types.fileBytes) { [node] result in

@@ -265,7 +265,7 @@ actor WorkerRequests {
 
     /// Returns and clears the events that occurred while a poll was waiting: its finished leases, and whether the
     /// owners must be contacted.
-    func takeUpdates(_ poll: Poll) -> (finished: Set<WorkerLease>, isUpdateDue: Bool) {
+    func takePollUpdates(_ poll: Poll) -> (finished: Set<WorkerLease>, isUpdateDue: Bool) {
         guard isCurrent(poll), let waiting = polls[poll.worker] else { return ([], false) }
         polls[poll.worker]?.finished = []
         polls[poll.worker]?.needsOwnerContact = false

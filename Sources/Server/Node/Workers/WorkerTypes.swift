@@ -25,7 +25,7 @@ struct WorkerTypes: Hashable, Sendable {
     var all: [Entry] { entries.values.sorted { $0.name < $1.name } }
 
     /// Returns when the type was declared, or nil if the type is unknown or a worker has served it.
-    func declaredAt(_ name: String) -> Timestamp? {
+    func declarationTime(of name: String) -> Timestamp? {
         entries[name].flatMap { $0.isDeclared && !$0.isDeleted ? $0.at : nil }
     }
 

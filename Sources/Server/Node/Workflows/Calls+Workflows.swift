@@ -18,7 +18,7 @@ struct ParentPageRequest: Hashable, Sendable {
 extension Call {
     static var groupedSteps: Call<GroupedStepsRequest, [TaskID?]?> {
         .init(.groupedSteps, from: .members, .groupedStepsRequest, .groupedSteps, by: \.queue) { queue, request, _ in
-            queue.isAuthoritative ? queue.owner.groupedSteps(request.refs, of: request.workflow) : nil
+            queue.isAuthoritative ? queue.owner.groupStepIDs(forRefs: request.refs, inWorkflow: request.workflow) : nil
         }
     }
 
@@ -98,7 +98,7 @@ extension Codec {
                 steps[keyPath: path] = Int(try reader.readVarint32("steps"))
             }
             let blockers = try (0..<reader.readCount(upTo: Limits.workflowHolds, "holds")).map { _ in
-                try reader.workflowBlocker()
+                try reader.readWorkflowBlocker()
             }
             return WorkflowProgress(id: id, steps: steps, blockers: blockers)
         }
@@ -106,7 +106,7 @@ extension Codec {
 }
 
 extension ByteReader {
-    fileprivate mutating func workflowBlocker() throws(WireError) -> WorkflowBlocker {
+    fileprivate mutating func readWorkflowBlocker() throws(WireError) -> WorkflowBlocker {
         guard let reason = WorkflowBlocker.Reason(rawValue: try readUInt8()) else {
             throw .invalid("workflow wait reason")
         }

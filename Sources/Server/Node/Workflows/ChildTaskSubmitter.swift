@@ -24,7 +24,7 @@ struct ChildTaskSubmitter: Sendable {
         // that the previous owner reported.
         for _ in 0..<4 {
             let known = try await existingStepIDs(for: tasks, in: workflow)
-            let missing = tasks.filter { isMissing($0, known) }
+            let missing = tasks.filter { isNotYetAdded($0, known) }
             let steps = missing.map { makeStep(for: $0, among: tasks, missing, known, by: parentAttempt) }
             let draft = WorkflowDraft(steps: steps)
             if let violation = draft.limitViolation {
@@ -49,7 +49,7 @@ struct ChildTaskSubmitter: Sendable {
                 throw HandlerError(
                     type: "workflow_full",
                     message:
-                        "the node that owns workflow \(workflow) has no capacity for \(MessageText.count(missing.count, "more task")) right now",
+                        "the node that owns workflow \(workflow) has no capacity for \(MessageText.formatCount(missing.count, "more task")) right now",
                     isRetryable: true)
             case .rejected(let rejection, _): throw Self.workflowUnavailableError("\(rejection)")
             case .unknownTaskTypes(let types, let nearest):
@@ -66,7 +66,7 @@ struct ChildTaskSubmitter: Sendable {
         throw Self.workflowUnavailableError("too many other requests are adding tasks to workflow \(workflow)")
     }
 
-    private func isMissing(_ task: ChildTask, _ known: [String: TaskID]) -> Bool {
+    private func isNotYetAdded(_ task: ChildTask, _ known: [String: TaskID]) -> Bool {
         return known[task.ref] == nil
     }
 

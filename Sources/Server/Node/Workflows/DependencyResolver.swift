@@ -94,7 +94,7 @@ struct DependencyResolver: Sendable {
         let wanted = waiting.flatMap { index in
             // The expiry of an externally completed task has not started yet, so it does not limit the signal.
             let time = specs[index].isExternalWait ? nil : specs[index].expiry
-            return specs[index].signals.map { TaskSpec.signal($0.name, awaitedFor: time) }
+            return specs[index].signals.map { TaskSpec.signalTaskSpec(named: $0.name, awaitedFor: time) }
         }
         var found = await submitSignalTasks(wanted)[...]
         for index in waiting {
@@ -174,7 +174,8 @@ struct DependencyResolver: Sendable {
         }
         var suspension = suspension
         let named = suspension.awaited.enumerated().compactMap { index, awaited in awaited.signal.map { (index, $0) } }
-        let signals = named.map { [delay = suspension.delay] in TaskSpec.signal($0.1, awaitedFor: delay) }
+        let signals = named.map { [delay = suspension.delay] in TaskSpec.signalTaskSpec(named: $0.1, awaitedFor: delay)
+        }
         for ((index, _), outcome) in zip(named, signals.isEmpty ? [] : await submitSignalTasks(signals)) {
             guard case .accepted(let task) = outcome else { return nil }
             suspension.awaited[index].id = task.id

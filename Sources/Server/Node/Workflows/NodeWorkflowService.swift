@@ -56,7 +56,8 @@ struct NodeWorkflowService: WorkflowService {
         case .success(.duplicateRef): return .refConflict
         case .success(.tooLarge): return .tooLarge
         case .success(.full):
-            return .rejected(.full(retryAfter: await components.queue.retryAfter(more.steps.map(\.spec))), step: nil)
+            return .rejected(
+                .full(retryAfter: await components.queue.secondsUntilCapacity(for: more.steps.map(\.spec))), step: nil)
         case .failure(let error) where error.mayHaveArrived:
             throw .unconfirmed("the workflow's owner, \(owner), did not respond in time; the tasks may have been added")
         case .failure(let error):
@@ -72,15 +73,19 @@ struct NodeWorkflowService: WorkflowService {
             let workflow = WorkflowSnapshot(records, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
             guard let workflow else { throw .unknown }
             return workflow
-        } catch .archived(let document) where ArchivedTask.members(of: document)?["progress"] == nil {
+        } catch .archived(let document) where ArchivedTask.rawJSONMembers(of: document)?["progress"] == nil {
             // The archived document describes a plain task, not a workflow.
             throw .unknown
         }
     }
 
-    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(TaskLookupError) -> [String: TaskID] {
+    func groupStepIDs(forRefs refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
+        TaskID]
+    {
         var found: [String: TaskID] = [:]
-        for part in refs.filter({ $0.utf8.count <= Limits.nameBytes }).parts(within: .refs, cost: \.utf8.count) {
+        for part in refs.filter({ $0.utf8.count <= Limits.nameBytes }).splitIntoBatches(
+            within: .refs, cost: \.utf8.count)
+        {
             let (ids, _, _) = try await finder.queryOwner(of: workflow) { _, owner in
                 let request = GroupedStepsRequest(workflow: workflow, refs: Array(part))
                 let response = await node.rpc.call(.groupedSteps, request, at: owner, within: .seconds(2))
@@ -93,7 +98,7 @@ struct NodeWorkflowService: WorkflowService {
     }
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage {
-        let snapshot = try await finder.findTask(task, wait: .zero).get()
+        let snapshot = try await finder.findTask(task, wait: .zero).requireSnapshot()
         guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow,
             await !settingsService.hasLowerFeatureLevel(snapshot.owner, than: Limits.waitsFeatureLevel)
         else {

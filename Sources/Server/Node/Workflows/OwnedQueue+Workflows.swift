@@ -108,7 +108,7 @@ extension OwnedQueue {
         await withCheckedContinuation { continuation in
             guard let home = owner.home else { return continuation.resume(returning: .failure(.notAnOwner)) }
             let ids = makeIDs(for: home, count: draft.steps.count + 1)
-            accept(draft.specs(ids: ids), ids: ids) { continuation.resume(returning: $0) }
+            acceptTasks(draft.specs(ids: ids), ids: ids) { continuation.resume(returning: $0) }
         }
     }
 }

@@ -19,7 +19,7 @@ final class ParentTracker: @unchecked Sendable {
 
     /// Removes the watchers of all other ledgers, and deallocates them off the event loop.
     func retainWatchers(of ledgers: [LedgerID]) {
-        if let removed = watchers.retain(only: ledgers) { node.platform.discard(DeferredRelease(removed)) }
+        if let removed = watchers.retainWatchers(ofLedgers: ledgers) { node.platform.discard(DeferredRelease(removed)) }
     }
 
     /// Requests the state of the remote parents that this node's tasks wait for.
@@ -77,7 +77,7 @@ final class ParentTracker: @unchecked Sendable {
             guard let record = queue.owner.task(id) else { return .unknown }
             guard queue.isAuthoritative, queue.owner.isVisible(record), var outcome = record.outcome else {
                 queue.owner.markSignalAwaited(id)
-                if caller != node.name, let ledger = queue.owner.ledger(of: id) {
+                if caller != node.name, let ledger = queue.owner.ledger(containing: id) {
                     watchers.add(caller, of: id, in: ledger)
                 }
                 return .unfinished

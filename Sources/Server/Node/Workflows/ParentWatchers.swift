@@ -28,7 +28,7 @@ struct ParentWatchers: Sendable {
     /// Drops the watchers of ledgers that this node no longer owns. Those watchers query the new owner.
     ///
     /// - Returns: The removed entries, which may be large, or nil if there are none.
-    mutating func retain(only owned: [LedgerID]) -> (any Sendable)? {
+    mutating func retainWatchers(ofLedgers owned: [LedgerID]) -> (any Sendable)? {
         let others = ledgers.filter { !owned.contains($0.key) }
         guard !others.isEmpty else { return nil }
         ledgers = ledgers.filter { owned.contains($0.key) }

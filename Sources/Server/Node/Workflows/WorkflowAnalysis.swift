@@ -35,14 +35,14 @@ struct WorkflowAnalysis {
             let isStep = task.spec.workflow?.isStep == true
             if isStep, task.spec.group == nil { steps.addStep(withStatus: task.status) }
             guard root.status != .completed, root.status != .cancelled else { continue }
-            if task.id == root.failedBy { failed = task } else { classify(task, isStep: isStep) }
+            if task.id == root.failedBy { failed = task } else { classifyByStatus(task, isStep: isStep) }
         }
         // All steps are over, so the workflow waits only for compensations or callbacks, not for the failed step.
         let isPaused = root.spec.plan?.pausesOnFailure == true && !root.isCancelRequested
         if !root.status.isFinal, !isPaused, steps.running + steps.waiting == 0 { failed = nil }
     }
 
-    private mutating func classify(_ task: TaskRecord, isStep: Bool) {
+    private mutating func classifyByStatus(_ task: TaskRecord, isStep: Bool) {
         switch task.status {
         case .completed, .cancelled: break
         case .failed, .expired: if isStep, failed == nil { failed = task }
@@ -77,18 +77,19 @@ struct WorkflowAnalysis {
     func progress(_ causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp) -> WorkflowProgress {
         func describeTiming(_ task: TaskRecord) -> String {
             guard task.status == .processing else {
-                return "starts in \(MessageText.duration((task.due ?? now) - now))"
+                return "starts in \(MessageText.formatDuration((task.due ?? now) - now))"
             }
-            return "running for \(MessageText.duration(timestamp - (task.startedAt ?? timestamp)))"
+            return "running for \(MessageText.formatDuration(timestamp - (task.startedAt ?? timestamp)))"
         }
-        var holds = ready.map { Self.makeHold($0, causes[Lane($0)] ?? .next) }
+        var holds = ready.map { Self.makeWaitBlocker($0, causes[Lane($0)] ?? .next) }
         if let failed {
             holds.append(
-                WorkflowBlocker(.failed, failed, WorkflowBlocker.text(failed.status.name, after: failed.failure)))
+                WorkflowBlocker(.failed, failed, WorkflowBlocker.formatState(failed.status.name, after: failed.failure))
+            )
         }
         if let retrying {
             let attempt = "attempt \(UInt64(retrying.failures) + 1) of \(Int(retrying.spec.retry.maxRetries) + 1)"
-            let text = WorkflowBlocker.text("\(attempt) \(describeTiming(retrying))", after: retrying.failure)
+            let text = WorkflowBlocker.formatState("\(attempt) \(describeTiming(retrying))", after: retrying.failure)
             holds.append(WorkflowBlocker(.retrying, retrying, text))
         }
         if let running { holds.append(WorkflowBlocker(.running, running, describeTiming(running))) }
@@ -100,7 +101,7 @@ struct WorkflowAnalysis {
         return WorkflowProgress(id: id, steps: steps, blockers: holds.worstFirst)
     }
 
-    private static func makeHold(_ task: TaskRecord, _ cause: WaitCause) -> WorkflowBlocker {
+    private static func makeWaitBlocker(_ task: TaskRecord, _ cause: WaitCause) -> WorkflowBlocker {
         let (queue, type) = (task.spec.queue, task.spec.type)
         return switch cause {
         case .queuePaused: WorkflowBlocker(.paused, task, "queue \(queue) is paused")

@@ -87,7 +87,8 @@ package protocol BackupDecoder: SendableMetatype {
     /// Decodes `lines` and adds their counts to `contents`.
     ///
     /// - Parameter firstLine: the line number of the first of `lines` within the file.
-    static func add(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents) throws(BackupFailure)
+    static func decodeAndCount(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents)
+        throws(BackupFailure)
 }
 
 /// The reason why an export returned no page, or a restore did not apply all lines. The request is safe to repeat.

@@ -27,7 +27,7 @@ package enum BackupText {
             var parser = JSONPullParser(bytes, in: line.indices, maximumDepth: 4 * Limits.jsonDepth + 1)
             do {
                 try parser.skipValue()
-                try parser.finish()
+                try parser.expectEndOfInput()
             } catch {
                 return (error.offset, error.reason)
             }

@@ -15,7 +15,7 @@ public struct DroppedLogLines: Sendable {
     package func warning(for node: NodeName) -> String? {
         !isOngoing
             ? nil
-            : "\(node) has dropped \(MessageText.count(lines, "log line")), because its standard error is not being read; check for "
+            : "\(node) has dropped \(MessageText.formatCount(lines, "log line")), because its standard error is not being read; check for "
                 + "a stalled log driver or a full disk"
     }
 }

@@ -40,7 +40,7 @@ public final class SharedLogLevel: Sendable {
         guard let time else { return }
         Task { [weak self] in
             // This task is never cancelled.
-            await Task.pause(for: time)
+            await Task.sleepUntilElapsedOrCancelled(for: time)
             self?.expireTemporaryLevel(number)
         }
     }

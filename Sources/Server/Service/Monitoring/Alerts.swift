@@ -111,12 +111,14 @@ public struct AlertEvaluator: Sendable {
         } else {
             return nil
         }
-        let minute = ErrorGroup.minute(of: now)
-        func recentActivity(_ error: ErrorGroup) -> (UInt64, Timestamp) {
+        let minute = ErrorGroup.minutesSinceEpoch(of: now)
+        func recentCountAndLastSeen(of error: ErrorGroup) -> (UInt64, Timestamp) {
             ((error.minutes[minute] ?? 0) &+ (error.minutes[minute - 1] ?? 0), error.last)
         }
         guard
-            let error = errors.filter({ $0.taskType == type.name }).max(by: { recentActivity($0) < recentActivity($1) })
+            let error = errors.filter({ $0.taskType == type.name }).max(by: {
+                recentCountAndLastSeen(of: $0) < recentCountAndLastSeen(of: $1)
+            })
         else {
             return alert
         }
@@ -133,7 +135,7 @@ public struct AlertEvaluator: Sendable {
         guard worker.state != .unresponsive, let stuck = worker.info.stuck, stuck > 0 else { return nil }
         var alert = ClusterAlert(
             .stuck, .code,
-            "worker \(worker.name) has \(MessageText.count(stuck, "stuck handler")) still running after the attempt ended; "
+            "worker \(worker.name) has \(MessageText.formatCount(stuck, "stuck handler")) still running after the attempt ended; "
                 + "check the worker's log, and restart it to free the slots")
         alert.version = worker.info.app
         return alert
@@ -146,13 +148,13 @@ public struct AlertEvaluator: Sendable {
             var alert = ClusterAlert(
                 .stalledKey, isExternal == true ? .external : .code,
                 "ordering key \"\(stalled.key)\" is blocked by \(head.text); "
-                    + "\(MessageText.count(stalled.waiting, "task")) waiting until it finishes or is cancelled",
-                since: timestamp(ago: stalled.age), taskType: head.taskType, queue: head.queue)
+                    + "\(MessageText.formatCount(stalled.waiting, "task")) waiting until it finishes or is cancelled",
+                since: timestamp(beforeNowBy: stalled.age), taskType: head.taskType, queue: head.queue)
             (alert.task, alert.orderingKey) = (head.id, stalled.key)
             return alert
         }
         if stalledKeyCount > UInt64(alerts.count), !alerts.isEmpty {
-            let remainder = MessageText.count(stalledKeyCount - UInt64(alerts.count), "more stalled key")
+            let remainder = MessageText.formatCount(stalledKeyCount - UInt64(alerts.count), "more stalled key")
             alerts[alerts.count - 1].text += " (\(remainder) not listed)"
         }
         return alerts
@@ -186,7 +188,7 @@ public struct AlertEvaluator: Sendable {
         let subject =
             workers.count == 1
             ? "worker \(first.name) has"
-            : "\(first.name) and \(MessageText.count(workers.count - 1, "other worker")) have"
+            : "\(first.name) and \(MessageText.formatCount(workers.count - 1, "other worker")) have"
         return ClusterAlert(
             .workersUnresponsive, .capacity, "\(subject) stopped responding",
             since: workers.compactMap(\.timeSinceContact).max().map(timestamp))
@@ -205,7 +207,8 @@ public struct AlertEvaluator: Sendable {
                 return nil
             }
             return ClusterAlert(
-                name, cause, "\(text); \(MessageText.count(count, "task")) waiting", since: timestamp(ago: age),
+                name, cause, "\(text); \(MessageText.formatCount(count, "task")) waiting",
+                since: timestamp(beforeNowBy: age),
                 taskType: kinds.count == 1 ? kinds[0].type : nil,
                 queue: queue.name)
         }
@@ -220,7 +223,7 @@ public struct AlertEvaluator: Sendable {
             makeAlert(.unserved, .capacity, for: .unserved, after: Limits.noWorkerAlertDelay) { kinds in
                 let names = kinds.prefix(3).map(\.type) + (kinds.count > 3 ? ["\(kinds.count - 3) more"] : [])
                 return
-                    "no worker for \(kinds.count == 1 ? "type" : "types") \(MessageText.list(names)) in queue \(queue.name)"
+                    "no worker for \(kinds.count == 1 ? "type" : "types") \(MessageText.formatList(names)) in queue \(queue.name)"
             },
             // The oldest task may be waiting for a different reason, so free slots and short waits suppress this alert.
             makeAlert(.tooFewSlots, .capacity, for: .free, after: Limits.slotAlertDelay) { kinds in
@@ -242,7 +245,7 @@ public struct AlertEvaluator: Sendable {
         return " (type \(most.name) is using \(most.running))"
     }
 
-    private func timestamp(ago age: Duration) -> Timestamp {
+    private func timestamp(beforeNowBy age: Duration) -> Timestamp {
         Timestamp(milliseconds: now.milliseconds &- age.milliseconds)
     }
 }

@@ -72,7 +72,7 @@ extension Metric {
     }
 
     /// Creates a metric with one series for each value of `label`.
-    public static func labeled(
+    public static func labeledMetric(
         _ name: String, _ kind: Kind, _ help: String, by label: String, _ values: [(String, Double)]
     ) -> Metric {
         Metric(name, kind, help, values.map { Series([Label(label, $0)], .number($1)) })

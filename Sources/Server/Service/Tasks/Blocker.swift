@@ -61,7 +61,7 @@ extension Explanation {
         func text(naming blockers: [Blocker]) -> String {
             let named = blockers.prefix(Limits.blockersNamedInDetail).map(\.text)
             let remainder = total > named.count ? ["\(total - named.count) more"] : []
-            return "\(opening) \(MessageText.list(named + remainder, conjunction: conjunction))."
+            return "\(opening) \(MessageText.formatList(named + remainder, conjunction: conjunction))."
         }
     }
 
@@ -76,7 +76,7 @@ extension Explanation {
     ///
     /// - Parameter mayList: if false, only dependencies and signals are named. A caller that cannot list tasks could otherwise
     ///   learn the ID of another client's task, which is all that it needs to read or cancel that task.
-    public func restricted(mayList: Bool, to mayRead: (TaskKind) -> Bool) -> Explanation {
+    public func redacted(mayList: Bool, to mayRead: (TaskKind) -> Bool) -> Explanation {
         var copy = self
         copy.blockers = blockers.map { blocker in
             guard blocker.kind != .limit else { return blocker }

@@ -42,7 +42,7 @@ extension ClusterService {
     ) async
         -> StoreValueOutcome
     {
-        var spec = TaskSpec.signal(name, awaitedFor: 0)
+        var spec = TaskSpec.signalTaskSpec(named: name, awaitedFor: 0)
         spec.resultTTL = milliseconds
         for _ in 0..<2 {
             let outcome = await storeValue(value, in: spec)
@@ -115,7 +115,7 @@ extension ClusterService {
     {
         let result: [UInt8]?
         do throws(TaskLookupError) {
-            let task = try await tasks.task(id, wait: nil, hasCapacity: hasCapacity).get()
+            let task = try await tasks.task(id, wait: nil, hasCapacity: hasCapacity).requireSnapshot()
             guard task.status == .completed else { throw .unknown }
             // A completed task has no result only if every disk that stored the result was lost.
             guard task.result != nil else { throw .expired }
@@ -134,10 +134,10 @@ extension StoredFile {
 
     /// The file, encoded as the JSON result of its task.
     fileprivate var json: [UInt8] {
-        let encodedName = name.map { JSONWriter.bytes(of: $0) } ?? Array("null".utf8)
+        let encodedName = name.map { JSONWriter.encodedBytes(of: $0) } ?? Array("null".utf8)
         var json = Array("{\"name\":".utf8) + encodedName
         json += ",\"content_type\":".utf8
-        json += JSONWriter.bytes(of: contentType)
+        json += JSONWriter.encodedBytes(of: contentType)
         json += ",\"base64\":\"".utf8
         json += Data(bytes).base64EncodedData()
         return json + "\"}".utf8

@@ -14,7 +14,7 @@ public enum TaskLookupError: Error, Hashable {
 
 extension TaskLookup {
     /// Returns the task if a ledger holds it, and throws otherwise.
-    public func get() throws(TaskLookupError) -> TaskSnapshot {
+    public func requireSnapshot() throws(TaskLookupError) -> TaskSnapshot {
         switch self {
         case .found(let task): return task
         case .archived(let document): throw .archived(document)

@@ -3,12 +3,12 @@ import ApusPrimitives
 /// Formats counts and durations for warnings, alerts and explanations.
 package enum MessageText {
     /// Formats a count with its noun: `1 task`, `2 tasks`. The noun must form its plural with an "s".
-    package static func count(_ count: some BinaryInteger, _ noun: String) -> String {
+    package static func formatCount(_ count: some BinaryInteger, _ noun: String) -> String {
         "\(count) \(noun)\(count == 1 ? "" : "s")"
     }
 
     /// Formats a duration as `67s`, `8m`, `2h` or `3d`, rounded down. A negative duration is `0s`.
-    package static func duration(_ duration: Duration) -> String {
+    package static func formatDuration(_ duration: Duration) -> String {
         let seconds = max(0, duration.milliseconds / 1000)
         if seconds < 120 { return "\(seconds)s" }
         if seconds < 7200 { return "\(seconds / 60)m" }
@@ -16,7 +16,7 @@ package enum MessageText {
     }
 
     /// Joins items as `a`, `a and b`, or `a, b and c`.
-    package static func list(_ items: [String], conjunction: String = "and") -> String {
+    package static func formatList(_ items: [String], conjunction: String = "and") -> String {
         guard let last = items.last, items.count > 1 else { return items.first ?? "" }
         return "\(items.dropLast().joined(separator: ", ")) \(conjunction) \(last)"
     }

@@ -62,8 +62,8 @@ public struct PayloadTemplate: Sendable {
     ) throws(Failure) -> [UInt8]? {
         var output: [UInt8] = [UInt8(ascii: "\"")]
         var remainder = inner
-        while let start = indexOfDoubled("{", in: remainder),
-            let end = indexOfDoubled("}", in: remainder[(start + 2)...])
+        while let start = indexOfDoubleBrace("{", in: remainder),
+            let end = indexOfDoubleBrace("}", in: remainder[(start + 2)...])
         {
             guard output.count <= limit else { return nil }
             let path = String(decoding: remainder[(start + 2)..<end], as: UTF8.self).filter { $0 != " " }
@@ -91,7 +91,7 @@ public struct PayloadTemplate: Sendable {
     }
 
     /// Returns the first index at which `brace` occurs twice in a row.
-    private static func indexOfDoubled(_ brace: Unicode.Scalar, in text: ArraySlice<UInt8>) -> Int? {
+    private static func indexOfDoubleBrace(_ brace: Unicode.Scalar, in text: ArraySlice<UInt8>) -> Int? {
         text.indices.dropLast().first { text[$0] == UInt8(ascii: brace) && text[$0 + 1] == UInt8(ascii: brace) }
     }
 }

@@ -62,7 +62,7 @@ extension ClusterService {
             guard let spec = read(subscription, settings) else {
                 return .unreadable(subscription: subscription.name)
             }
-            guard let step = message.step(for: subscription, spec) else {
+            guard let step = message.makeWorkflowStep(for: subscription, spec) else {
                 return .payloadTooLarge(subscription: subscription.name)
             }
             steps.append(step)
@@ -106,7 +106,7 @@ extension TopicMessage {
     }
 
     /// Returns the message's workflow step for one subscription, or nil if the payload exceeds the size limit.
-    fileprivate func step(for subscription: Subscription, _ task: TaskSpec) -> WorkflowDraft.Step? {
+    fileprivate func makeWorkflowStep(for subscription: Subscription, _ task: TaskSpec) -> WorkflowDraft.Step? {
         guard let payload = task.payload == Self.null ? payload : renderedPayload(from: task.payload) else {
             return nil
         }

@@ -31,9 +31,11 @@ extension TaskSpec {
     private static func jsonElements(of json: [UInt8]) -> [[UInt8]] {
         var (parser, isFirst, elements) = (JSONPullParser(json), true, [[UInt8]]())
         do throws(JSONError) {
-            guard try parser.peek() == .array else { return [] }
+            guard try parser.peekValueKind() == .array else { return [] }
             try parser.beginArray()
-            while try parser.nextElement(isFirst: &isFirst) { elements.append(Array(json[try parser.skipValue()])) }
+            while try parser.advanceToNextElement(isFirst: &isFirst) {
+                elements.append(Array(json[try parser.skipValue()]))
+            }
         } catch {
             // Dropped: the submission parser has reported malformed JSON.
         }

@@ -169,6 +169,8 @@ extension WorkflowService {
         let workflow = try await workflow(id)
         let known = workflow.refs
         guard !workflow.root.groups.isEmpty else { return known }
-        return known.merging(try await groupedSteps(refs.filter { known[$0] == nil }, of: id)) { first, _ in first }
+        return known.merging(try await groupStepIDs(forRefs: refs.filter { known[$0] == nil }, inWorkflow: id)) {
+            first, _ in first
+        }
     }
 }

@@ -79,7 +79,7 @@ public struct WorkflowBlocker: Sendable, Hashable {
     }
 
     /// Formats a state and its last error, such as `failed, PaymentError: card expired`.
-    public static func text(_ state: String, after failure: TaskFailure?) -> String {
+    public static func formatState(_ state: String, after failure: TaskFailure?) -> String {
         guard let failure else { return state }
         let cause = ErrorCause(of: failure).cause
         return "\(state), \(failure.type)" + (cause.isEmpty ? "" : ": \(cause)")

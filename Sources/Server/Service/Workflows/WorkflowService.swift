@@ -11,7 +11,8 @@ public protocol WorkflowService: Sendable {
     func workflow(_ id: TaskID) async throws(TaskLookupError) -> WorkflowSnapshot
 
     /// Returns the task IDs of those `refs` that name a step in one of the workflow's groups.
-    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(TaskLookupError) -> [String: TaskID]
+    func groupStepIDs(forRefs refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
+        TaskID]
 
     /// Returns one page of the parents of a task with `TaskSpec.hasPagedParents`. The pages are available until the
     /// task's workflow finishes.

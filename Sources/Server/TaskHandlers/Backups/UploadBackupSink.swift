@@ -24,7 +24,7 @@ struct UploadBackupSink: BackupSink {
         _ name: BackupName, _ fields: Fields, _ attempt: TaskAttempt, _ client: OutboundHTTP,
         _ secrets: SecretDirectory?
     ) throws(HandlerError) {
-        url = try fields.required("url", try fields.string("url")).replacing("{name}", with: name.text)
+        url = try fields.requireValue("url", try fields.string("url")).replacing("{name}", with: name.text)
         headers = fields.value("headers") ?? .null
         self.attempt = attempt
         self.client = client

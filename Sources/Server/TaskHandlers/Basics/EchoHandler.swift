@@ -7,7 +7,7 @@ struct EchoHandler: TaskHandler {
     let taskType = "echo"
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        try await RunRecord.write(attempt)
+        try await RunRecord.appendIfRequested(for: attempt)
         return attempt.payload
     }
 

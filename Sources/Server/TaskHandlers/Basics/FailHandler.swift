@@ -23,7 +23,7 @@ struct FailHandler: TaskHandler {
         let isRetryable = try fields.boolean("retryable") ?? true
         let times = try fields.integer("times", in: 0...HandlerLimits.failures)
         let retryAfterSeconds = try fields.number("retry_after", in: 0...Double(Limits.retryAfterMilliseconds) / 1000)
-        try await RunRecord.write(attempt, to: try fields.string(RunRecord.fieldName))
+        try await RunRecord.append(for: attempt, toFile: try fields.string(RunRecord.fieldName))
         if let times, Int(attempt.number) > times {
             return OrderedJSON.object([.init("attempt", .integer(Int64(attempt.number)))]).bytes
         }

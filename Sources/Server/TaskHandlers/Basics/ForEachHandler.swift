@@ -52,7 +52,9 @@ struct ForEachHandler: TaskHandler {
                     """)
             }
             for place in tasks.indices { tasks[place].group = group }
-            for batch in tasks.parts(within: Self.batchBound, cost: { $0.payload.count + Self.taskOverheadBytes }) {
+            for batch in tasks.splitIntoBatches(
+                within: Self.batchBound, cost: { $0.payload.count + Self.taskOverheadBytes })
+            {
                 ids += try await addBatch(Array(batch), to: workflow)
                 attempt.reportProgress(
                     Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
@@ -63,7 +65,7 @@ struct ForEachHandler: TaskHandler {
         } else {
             then?.dependsOn = Array(tasks.indices)
             if let then { tasks.append(then) }
-            if !tasks.isEmpty { ids = try await workflow.add(tasks) }
+            if !tasks.isEmpty { ids = try await workflow.addChildTasks(tasks) }
         }
         return OrderedJSON.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
     }
@@ -77,13 +79,13 @@ struct ForEachHandler: TaskHandler {
     private func addBatch(_ batch: [ChildTask], to workflow: WorkflowAccess) async throws -> [TaskID] {
         for pause in HandlerLimits.batchRetryDelays {
             do throws(HandlerError) {
-                return try await workflow.add(batch)
+                return try await workflow.addChildTasks(batch)
             } catch {
                 guard error.isRetryable else { throw error }
             }
             try await Task.sleep(for: pause)
         }
-        return try await workflow.add(batch)
+        return try await workflow.addChildTasks(batch)
     }
 
     private func groupName(_ fields: Fields) throws(HandlerError) -> String? {

@@ -12,7 +12,7 @@ struct GatherHandler: TaskHandler {
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         var json = Array(#"{"parents":["#.utf8)
         guard attempt.spec.hasPagedParents else {
-            for parent in attempt.parents { try await append(parent, of: attempt, to: &json) }
+            for parent in attempt.parents { try await appendParentResult(parent, of: attempt, to: &json) }
             return json + Array("]}".utf8)
         }
         var cursor: TaskID?
@@ -23,14 +23,14 @@ struct GatherHandler: TaskHandler {
                 let parent = ParentTask(
                     id: step.id, status: step.outcome?.end.name, result: step.outcome?.result,
                     resultBytes: Int(step.outcome?.resultBytes ?? 0))
-                try await append(parent, called: step.ref, of: attempt, to: &json)
+                try await appendParentResult(parent, called: step.ref, of: attempt, to: &json)
             }
             cursor = page.next
         } while cursor != nil
         return json + Array("]}".utf8)
     }
 
-    private func append(
+    private func appendParentResult(
         _ parent: ParentTask, called ref: String? = nil, of attempt: TaskAttempt, to json: inout [UInt8]
     ) async throws {
         if json.last != UInt8(ascii: "[") { json.append(UInt8(ascii: ",")) }

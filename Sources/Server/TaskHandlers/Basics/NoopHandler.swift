@@ -7,7 +7,7 @@ struct NoopHandler: TaskHandler {
     let taskType = "noop"
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        try await RunRecord.write(attempt)
+        try await RunRecord.appendIfRequested(for: attempt)
         return OrderedJSON.null.bytes
     }
 

@@ -18,7 +18,7 @@ struct SleepHandler: TaskHandler {
         case (nil, nil), (.some, .some):
             throw HandlerError.invalidPayload("payload must have either \"seconds\" or \"milliseconds\"")
         }
-        try await RunRecord.write(attempt, to: try fields.string(RunRecord.fieldName))
+        try await RunRecord.append(for: attempt, toFile: try fields.string(RunRecord.fieldName))
         try await Task.sleep(for: .seconds(seconds))
         return OrderedJSON.object([.init("slept", .number(seconds))]).bytes
     }

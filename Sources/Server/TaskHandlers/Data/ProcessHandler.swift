@@ -11,14 +11,15 @@ struct ProcessHandler: TaskHandler {
     let taskType = "process"
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        guard let text = try await OffloadPool.shared.run({ flag in try Self.text(attempt.payload, flag) }) else {
+        guard let text = try await OffloadPool.shared.run({ flag in try Self.encodedTextCounts(attempt.payload, flag) })
+        else {
             return try await DataHandler().run(attempt)
         }
         return text
     }
 
     /// Returns the encoded counts for a string payload, or nil if the payload is not a string.
-    private static func text(_ payload: [UInt8], _ flag: CancellationFlag) throws -> [UInt8]? {
+    private static func encodedTextCounts(_ payload: [UInt8], _ flag: CancellationFlag) throws -> [UInt8]? {
         guard case .string(let text) = try JSONParser.parse(payload) else { return nil }
         var lines: Int64 = 0
         var words: Int64 = 0

@@ -42,7 +42,9 @@ struct EmailHandler: TaskHandler {
             var withoutBcc = payload
             withoutBcc.bcc = []
             let writer = MessageWriter(payload: withoutBcc, task: attempt.id)
-            return (payload, writer.messageID, try Self.checkingSize(writer.bytes()), attemptSecrets.mask)
+            return (
+                payload, writer.messageID, try Self.requireWithinSizeLimit(writer.encodeMessage()), attemptSecrets.mask
+            )
         }
         try await mask.maskingErrors { try await server.send(message, payload) }
         let recipients = payload.to.count + payload.cc.count + payload.bcc.count
@@ -70,7 +72,7 @@ struct EmailHandler: TaskHandler {
         return files
     }
 
-    private static func checkingSize(_ message: [UInt8]) throws(HandlerError) -> [UInt8] {
+    private static func requireWithinSizeLimit(_ message: [UInt8]) throws(HandlerError) -> [UInt8] {
         guard message.count <= HandlerLimits.messageBytes else {
             throw HandlerError(
                 type: "too_large",
@@ -96,7 +98,7 @@ struct EmailHandler: TaskHandler {
                     isRetryable: true)
             }
             let writer = MessageWriter(payload: payload, task: attempt.id)
-            let message = try Self.checkingSize(writer.bytes())
+            let message = try Self.requireWithinSizeLimit(writer.encodeMessage())
             try flag.throwIfCancelled()
             let path = "outbox/\(attempt.id).eml"
             try WorkDirectory(attempt.workDirectory).write(message, to: path, for: attempt)

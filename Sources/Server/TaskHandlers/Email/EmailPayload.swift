@@ -101,7 +101,7 @@ struct EmailPayload: Sendable {
     ) throws(HandlerError) -> Attachment {
         let fields = try Fields(value, at: location, known: ["filename", "content_type", "content_base64", "file_id"])
         let file = try fields.fileID().flatMap { files[$0] }
-        let filename = try fields.required("filename", try fields.string("filename") ?? file?.name)
+        let filename = try fields.requireValue("filename", try fields.string("filename") ?? file?.name)
         try validateHeaderValue(filename, "\(location).filename")
         guard (1...HandlerLimits.displayNameBytes).contains(filename.utf8.count), filename != ".", filename != "..",
             !filename.contains("/"), !filename.contains("\\")
@@ -124,7 +124,7 @@ struct EmailPayload: Sendable {
             }
             return Attachment(filename: filename, contentType: contentType, content: file.bytes)
         }
-        let base64 = try fields.required("content_base64", try fields.string("content_base64"))
+        let base64 = try fields.requireValue("content_base64", try fields.string("content_base64"))
         guard let content = Data(base64Encoded: base64) else {
             throw fields.fieldError(
                 "content_base64", "is not valid base64 (RFC 4648, with padding and without line breaks)")

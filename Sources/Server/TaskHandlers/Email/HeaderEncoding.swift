@@ -15,7 +15,7 @@ enum HeaderEncoding {
         let isPlain =
             value.utf8.allSatisfy { (0x20...0x7E).contains($0) } && !value.contains("=?") && value.first != " "
             && value.last != " " && words.allSatisfy { name.utf8.count + $0.utf8.count + 2 <= maxLineLength }
-        guard isPlain else { return fold("\(name):", encodedWords(value, after: name.utf8.count + 2)) }
+        guard isPlain else { return foldHeaderLines("\(name):", encodedWords(value, after: name.utf8.count + 2)) }
         var lines = ["\(name):"]
         var length = name.utf8.count + 1
         for (index, word) in words.enumerated() {
@@ -68,28 +68,30 @@ enum HeaderEncoding {
     ///   the next line.
     private static func encodedWords(_ text: String, after column: Int) -> [String] {
         // An encoded word has 12 characters of overhead, and base64 needs 4 characters per 3 bytes.
-        func capacity(_ length: Int) -> Int { (min(length, encodedLineLength - 1) - 12) / 4 * 3 }
-        let first = capacity(encodedLineLength - column)
-        var wordCapacity = first >= 12 ? first : capacity(encodedLineLength - 1)
+        func encodedWordByteCapacity(lineLength length: Int) -> Int {
+            (min(length, encodedLineLength - 1) - 12) / 4 * 3
+        }
+        let first = encodedWordByteCapacity(lineLength: encodedLineLength - column)
+        var wordCapacity = first >= 12 ? first : encodedWordByteCapacity(lineLength: encodedLineLength - 1)
         var words: [String] = []
         var bytes: [UInt8] = []
-        func flush() {
+        func appendEncodedWord() {
             words.append("=?utf-8?B?\(Data(bytes).base64EncodedString())?=")
             bytes = []
-            wordCapacity = capacity(encodedLineLength - 1)
+            wordCapacity = encodedWordByteCapacity(lineLength: encodedLineLength - 1)
         }
         for scalar in text.unicodeScalars {
             let encoded = Array(String(scalar).utf8)
-            if bytes.count + encoded.count > wordCapacity { flush() }
+            if bytes.count + encoded.count > wordCapacity { appendEncodedWord() }
             bytes += encoded
         }
-        if !bytes.isEmpty || words.isEmpty { flush() }
+        if !bytes.isEmpty || words.isEmpty { appendEncodedWord() }
         return words
     }
 
     /// Puts each encoded word on its own line, with the first after the header name if it fits. Decoders ignore the
     /// line breaks between them.
-    private static func fold(_ start: String, _ words: [String]) -> String {
+    private static func foldHeaderLines(_ start: String, _ words: [String]) -> String {
         let fits = start.utf8.count + 1 + (words.first?.utf8.count ?? 0) <= encodedLineLength
         return start + (fits ? " " : "\r\n ") + words.joined(separator: "\r\n ") + "\r\n"
     }

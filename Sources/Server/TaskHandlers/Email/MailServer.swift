@@ -58,7 +58,7 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
 
     /// Sends a message to the server, for either all of its recipients or none.
     func send(_ message: [UInt8], _ payload: EmailPayload) async throws {
-        func failure(_ reason: String, isRetryable: Bool = true) -> HandlerError {
+        func mailServerError(_ reason: String, isRetryable: Bool = true) -> HandlerError {
             HandlerError(type: "mail_server", message: "\(self): \(reason)", isRetryable: isRetryable)
         }
         let mail = Mail(
@@ -72,22 +72,24 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
             switch error {
             case .cancelled: throw CancellationError()
             case .timedOut(sent: false):
-                throw failure(
+                throw mailServerError(
                     "timed out after \(HandlerLimits.mailReplyTimeout.milliseconds / 1000)s without a response")
-            case .timedOut(sent: true): throw failure("the message was sent, but the server did not confirm it in time")
-            case .unknownHost: throw failure("cannot resolve the host name")
+            case .timedOut(sent: true):
+                throw mailServerError("the message was sent, but the server did not confirm it in time")
+            case .unknownHost: throw mailServerError("cannot resolve the host name")
             case .refused(_, let reason), .unreachable(let reason), .insecure(let reason), .broken(let reason):
-                throw failure(reason)
+                throw mailServerError(reason)
             }
         }
         switch reply {
         case .accepted: return
         // 4xx replies are temporary, and 5xx replies are permanent (RFC 5321, section 4.2.1).
-        case .rejected(let code, let text): throw failure(text, isRetryable: code < 500)
+        case .rejected(let code, let text): throw mailServerError(text, isRetryable: code < 500)
         // The error is retryable, because the operator can still correct the settings.
-        case .sessionRejected(let text): throw failure("\(text); check the credentials and the EHLO name in --smtp")
+        case .sessionRejected(let text):
+            throw mailServerError("\(text); check the credentials and the EHLO name in --smtp")
         case .untrustedCertificate(let reason):
-            throw failure(
+            throw mailServerError(
                 "\(reason); "
                     + (certificates.map { "only the certificates in \($0) are trusted" }
                         ?? "to trust this server, save its certificate to a file and set --smtp \(url)?ca=FILE"))

@@ -12,7 +12,7 @@ struct MessageWriter {
 
     var messageID: String { "<\(task)@\(payload.from.domain)>" }
 
-    func bytes() -> [UInt8] {
+    func encodeMessage() -> [UInt8] {
         var headers = "Date: \(Self.formatDate(task.createdAt))\r\n"
         headers += HeaderEncoding.mailboxListHeader("From", [payload.from])
         for (name, list) in [

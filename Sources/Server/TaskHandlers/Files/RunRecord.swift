@@ -9,7 +9,7 @@ enum RunRecord {
 
     /// Records a run if the otherwise opaque payload has a `count_file` field. A payload that does not contain that
     /// string is not parsed.
-    static func write(_ attempt: TaskAttempt) async throws {
+    static func appendIfRequested(for attempt: TaskAttempt) async throws {
         guard contains(attempt.payload, Array("\"\(fieldName)\"".utf8)),
             case .object(let members) = try JSONParser.parse(attempt.payload),
             let value = members.first(where: { $0.name == fieldName })?.value
@@ -17,11 +17,11 @@ enum RunRecord {
         guard case .string(let name) = value else {
             throw HandlerError.invalidPayload("payload.\(fieldName) is \(value.kind), expected a string")
         }
-        try await write(attempt, to: name)
+        try await append(for: attempt, toFile: name)
     }
 
     /// Appends a run record to the file `name`. Does nothing if `name` is nil.
-    static func write(_ attempt: TaskAttempt, to name: String?) async throws {
+    static func append(for attempt: TaskAttempt, toFile name: String?) async throws {
         guard let name else { return }
         let line = Array("\(attempt.id) \(attempt.token) \(attempt.node)\n".utf8)
         try await OffloadPool.shared.run { _ in

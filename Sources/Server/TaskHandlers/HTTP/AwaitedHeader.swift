@@ -9,7 +9,7 @@ import ApusTaskLedger
 enum AwaitedHeader {
     /// Returns ASCII-only JSON with the latest entries that fit `HandlerLimits.awaitedHeaderBytes`, or nil if there are
     /// no entries.
-    static func value(for awaited: [Awaited]) -> String? {
+    static func headerValue(for awaited: [Awaited]) -> String? {
         var remainingBytes = HandlerLimits.awaitedHeaderBytes - 1
         let latest = awaited.map { encodeEntry($0) }.reversed().prefix { entry in
             remainingBytes -= entry.utf8.count + 1

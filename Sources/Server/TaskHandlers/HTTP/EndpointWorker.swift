@@ -39,11 +39,11 @@ public actor EndpointWorker {
         self.service = service
         self.client = client
         self.secrets = secrets
-        name = Self.newName(at: service)
+        name = Self.makeWorkerName(at: service)
     }
 
     /// Returns a random worker name, which is unique across processes regardless of the node's name.
-    private static func newName(at service: any ClusterService) -> NodeName {
+    private static func makeWorkerName(at service: any ClusterService) -> NodeName {
         NodeName("push-\(String(UInt64.random(in: 0...UInt64.max), radix: 36))") ?? service.nodeName
     }
 
@@ -64,11 +64,11 @@ public actor EndpointWorker {
                         this node has no --webhook-secrets to sign requests with, so only nodes that have them call \
                         the endpoints
                         """)
-                await Task.pause(for: HandlerLimits.endpointInterval)
+                await Task.sleepUntilElapsedOrCancelled(for: HandlerLimits.endpointInterval)
                 continue
             }
             if leases(of: name).count + HandlerLimits.concurrentEndpointRequests > Limits.leasesPerWorker {
-                name = Self.newName(at: service)
+                name = Self.makeWorkerName(at: service)
             }
             for former in Set(held.keys.map(\.holder.name)).subtracting([name]).sorted() {
                 await acquireLeases(
@@ -80,7 +80,9 @@ public actor EndpointWorker {
             let request = LeaseRequest(
                 worker: name, taskTypes: types, limit: types.isEmpty ? 0 : ours.count + max(0, freeSlots),
                 wait: HandlerLimits.endpointInterval, heldLeases: ours)
-            if await !acquireLeases(request, secrets) { await Task.pause(for: HandlerLimits.endpointInterval) }
+            if await !acquireLeases(request, secrets) {
+                await Task.sleepUntilElapsedOrCancelled(for: HandlerLimits.endpointInterval)
+            }
         }
         await drainRequests()
     }
@@ -113,7 +115,7 @@ public actor EndpointWorker {
         let deadline = ContinuousClock.now + HandlerLimits.endpointShutdownTimeout
         while held.contains(where: { $0.value != nil }), .now < deadline {
             // Sleep in a new task, because this task is cancelled and would return immediately.
-            _ = await Task { await Task.pause(for: .milliseconds(20)) }.value
+            _ = await Task { await Task.sleepUntilElapsedOrCancelled(for: .milliseconds(20)) }.value
         }
         let unfinished = held.filter { $0.value != nil }
         for (_, post) in unfinished { post?.cancel() }
@@ -140,7 +142,7 @@ public actor EndpointWorker {
         }
         while held[task.lease] != nil {
             if case .settled? = await service.workers.reportOutcomes([(task.lease, outcome)]).first { break }
-            guard await Task.pause(for: HandlerLimits.endpointInterval) else { break }
+            guard await Task.sleepUntilElapsedOrCancelled(for: HandlerLimits.endpointInterval) else { break }
         }
         held[task.lease] = nil
     }
@@ -150,7 +152,8 @@ public actor EndpointWorker {
     private func callEndpoint(_ task: LeasedTask, _ secrets: WebhookSecrets) async throws -> [UInt8]? {
         let (id, token) = ("\(task.lease.attempt.id)", task.lease.attempt.token)
         // Dropped: the type has no valid endpoint any more, so the lease is released.
-        guard let text = service.settings.lastSeen?.type(task.spec.type).endpoint, let address = try? WebAddress(text)
+        guard let text = service.settings.lastSeen?.typeSettings(named: task.spec.type).endpoint,
+            let address = try? WebAddress(text)
         else {
             throw CancellationError()
         }
@@ -161,7 +164,7 @@ public actor EndpointWorker {
             .idempotencyKey: id, .fencingToken: "\(token)", .taskType: task.spec.type, .taskLease: "\(task.lease)",
         ]
         if let trace = task.spec.labels["traceparent"] { headers[.traceParent] = trace }
-        headers[.awaited] = AwaitedHeader.value(for: task.awaited)
+        headers[.awaited] = AwaitedHeader.headerValue(for: task.awaited)
         let limit = Duration.milliseconds(Int64(task.spec.timeout))
         let response = try await client.send(.post, address, headers, task.spec.payload, within: limit)
         switch response.status {

@@ -41,7 +41,8 @@ struct HTTPHandler: TaskHandler {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         var attemptSecrets = AttemptSecrets(secrets, for: attempt)
-        let request = try HTTPRequest(attempt, try await ResultPlaceholders.filledPayload(of: attempt), &attemptSecrets)
+        let request = try HTTPRequest(
+            attempt, try await ResultPlaceholders.payloadWithResultsSubstituted(of: attempt), &attemptSecrets)
         let mask = attemptSecrets.mask
         return try await mask.maskingErrors { try await sendFollowingRedirects(request, mask) }
     }

@@ -30,7 +30,7 @@ struct HTTPRequest {
             known: ["url", "method", "headers", "body", "json", "timeout", "expect", "fill"])
         // `fill` has already been applied, so only validate its type.
         _ = try fields.boolean("fill")
-        let url = try fields.required("url", try fields.string("url"))
+        let url = try fields.requireValue("url", try fields.string("url"))
         do throws(WebAddress.Invalid) {
             address = try WebAddress(url)
         } catch {
@@ -113,14 +113,14 @@ struct HTTPRequest {
     }
 
     private mutating func addDefaultHeaders(_ attempt: TaskAttempt, isJSON: Bool) {
-        func add(_ name: HTTPField.Name, _ value: String) { if !headers.contains(name) { headers[name] = value } }
-        add(.userAgent, "apus/1")
-        add(.accept, "*/*")
+        func addHeader(_ name: HTTPField.Name, _ value: String) { if !headers.contains(name) { headers[name] = value } }
+        addHeader(.userAgent, "apus/1")
+        addHeader(.accept, "*/*")
         // The idempotency key lets a receiver detect retries, and the fencing token lets it order attempts.
-        add(.idempotencyKey, "\(attempt.id)")
+        addHeader(.idempotencyKey, "\(attempt.id)")
         headers[.fencingToken] = "\(attempt.token)"
-        if let trace = attempt.spec.labels["traceparent"] { add(.traceParent, trace) }
-        if body != nil { add(.contentType, isJSON ? "application/json" : "text/plain; charset=utf-8") }
+        if let trace = attempt.spec.labels["traceparent"] { addHeader(.traceParent, trace) }
+        if body != nil { addHeader(.contentType, isJSON ? "application/json" : "text/plain; charset=utf-8") }
     }
 
     /// Updates the request to follow a redirect to `next`.

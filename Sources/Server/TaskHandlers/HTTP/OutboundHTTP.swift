@@ -49,7 +49,7 @@ public final class OutboundHTTP: Sendable {
         _ error: TransferError, _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ limit: Duration
     ) -> HandlerError {
         let what = "\(method.rawValue) \(address.withoutQuery)"
-        func unreachable(_ reason: String) -> HandlerError {
+        func unreachableError(_ reason: String) -> HandlerError {
             HandlerError(type: "http_unreachable", message: "\(what): \(reason)", isRetryable: true)
         }
         switch error {
@@ -62,9 +62,9 @@ public final class OutboundHTTP: Sendable {
             return HandlerError(
                 type: "http_timeout",
                 message: "\(what): no response within \(Double(limit.milliseconds) / 1000)s", isRetryable: true)
-        case .unknownHost: return unreachable("cannot resolve the host name")
-        case .unreachable(let reason), .insecure(let reason), .broken(let reason): return unreachable(reason)
-        case .cancelled: return unreachable("the node is shutting down")
+        case .unknownHost: return unreachableError("cannot resolve the host name")
+        case .unreachable(let reason), .insecure(let reason), .broken(let reason): return unreachableError(reason)
+        case .cancelled: return unreachableError("the node is shutting down")
         }
     }
 }

@@ -12,7 +12,7 @@ import Foundation
 /// refer to several dependencies, in the order of `depends_on`. A missing value fails the task permanently. Values in
 /// `url` are percent-encoded.
 enum ResultPlaceholders {
-    static func filledPayload(of attempt: TaskAttempt) async throws -> [UInt8] {
+    static func payloadWithResultsSubstituted(of attempt: TaskAttempt) async throws -> [UInt8] {
         let members = try JSONParser.rawMembers(of: attempt.payload)
         guard let fill = members["fill"], fill.elementsEqual("true".utf8) else { return attempt.payload }
         var results: [Int: [UInt8]] = [:]

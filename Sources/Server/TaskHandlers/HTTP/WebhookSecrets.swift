@@ -45,7 +45,7 @@ public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, Cust
     public static let prefix = "whsec_"
 
     /// Returns a new random secret in its text format.
-    public static func random() -> String {
+    public static func generateSecret() -> String {
         var random = SystemRandomNumberGenerator()
         let bytes = (0..<32).map { _ in UInt8.random(in: .min ... .max, using: &random) }
         return prefix + Data(bytes).base64EncodedString()

@@ -9,7 +9,7 @@ enum ImageCodec {
     }
 
     /// Decodes, orients, resizes and encodes an image. Blocks the calling thread.
-    static func render(
+    static func resizeAndEncode(
         _ bytes: [UInt8], _ request: ImageRequest, _ flag: CancellationFlag
     ) throws -> Encoded {
         let plan = try planResize(bytes, request)
@@ -53,20 +53,20 @@ enum ImageCodec {
         }
         let stored = ImageGeometry.Size(width: Int(header.width), height: Int(header.height))
         guard stored.pixels <= HandlerLimits.inputPixels else {
-            throw tooLarge("the image is \(stored.width)x\(stored.height)", HandlerLimits.inputPixels)
+            throw tooLargeError("the image is \(stored.width)x\(stored.height)", HandlerLimits.inputPixels)
         }
         // EXIF orientations 5 to 8 swap the width and the height.
         let isOnItsSide = header.orientation >= 5
-        let plan = request.geometry.plan(
+        let plan = request.geometry.resizePlan(
             for: isOnItsSide ? ImageGeometry.Size(width: stored.height, height: stored.width) : stored)
         let size = plan.scaled
         guard size.pixels <= HandlerLimits.outputPixels || request.operation == .convert else {
-            throw tooLarge("the output would be \(size.width)x\(size.height)", HandlerLimits.outputPixels)
+            throw tooLargeError("the output would be \(size.width)x\(size.height)", HandlerLimits.outputPixels)
         }
         return plan
     }
 
-    private static func tooLarge(_ what: String, _ limit: Int) -> HandlerError {
+    private static func tooLargeError(_ what: String, _ limit: Int) -> HandlerError {
         HandlerError(
             type: "too_large", message: "\(what) pixels, which exceeds the limit of \(limit) pixels", isRetryable: false
         )

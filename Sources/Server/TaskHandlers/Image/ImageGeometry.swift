@@ -32,15 +32,15 @@ struct ImageGeometry: Sendable {
     var mayEnlarge: Bool
 
     /// Returns the resize plan for an image whose upright size is `source`.
-    func plan(for source: Size) -> Plan {
+    func resizePlan(for source: Size) -> Plan {
         let widthRatio = width.map { Double($0) / Double(source.width) }
         let heightRatio = height.map { Double($0) / Double(source.height) }
         let ratios = [widthRatio, heightRatio].compactMap(\.self)
         let bound = mayEnlarge ? Double.infinity : 1
 
         func scaled(by ratio: Double) -> Size {
-            func side(_ length: Int) -> Int { max(1, Int((Double(length) * min(ratio, bound)).rounded())) }
-            return Size(width: side(source.width), height: side(source.height))
+            func scaledLength(_ length: Int) -> Int { max(1, Int((Double(length) * min(ratio, bound)).rounded())) }
+            return Size(width: scaledLength(source.width), height: scaledLength(source.height))
         }
         switch fit {
         case .contain:

@@ -24,7 +24,7 @@ struct ImageHandler: TaskHandler {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let request = try await OffloadPool.shared.run { _ in try ImageRequest(try JSONParser.parse(attempt.payload)) }
-        let image = try await render(request, attempt)
+        let image = try await loadAndResizeImage(request, attempt)
         return OrderedJSON.object([
             .init("format", .string(request.format.rawValue)),
             .init("width", .integer(Int64(image.size.width))),
@@ -34,7 +34,8 @@ struct ImageHandler: TaskHandler {
         ]).bytes
     }
 
-    private func render(_ request: ImageRequest, _ attempt: TaskAttempt) async throws -> ImageCodec.Encoded {
+    private func loadAndResizeImage(_ request: ImageRequest, _ attempt: TaskAttempt) async throws -> ImageCodec.Encoded
+    {
         let input: @Sendable () throws -> [UInt8]
         switch request.input {
         case .bytes(let bytes): input = { bytes }
@@ -47,7 +48,7 @@ struct ImageHandler: TaskHandler {
             let file = try await attempt.requireCluster().fetchFile(id)
             input = { file.bytes }
         }
-        return try await OffloadPool.shared.run { flag in try ImageCodec.render(try input(), request, flag) }
+        return try await OffloadPool.shared.run { flag in try ImageCodec.resizeAndEncode(try input(), request, flag) }
     }
 
     /// Stores the image at the requested destination, and returns the result field that refers to it.

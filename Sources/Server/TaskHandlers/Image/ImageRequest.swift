@@ -45,14 +45,14 @@ struct ImageRequest: Sendable {
         let fields = try Fields(
             payload, at: "payload",
             known: ["operation", "input", "width", "height", "fit", "format", "quality", "output", "file_ttl"])
-        operation = try fields.required("operation", try fields.choice("operation", Operation.self))
-        input = try Self.parseInput(try fields.required("input", fields.value("input")))
-        format = try fields.choice("format", Format.self) ?? .jpeg
+        operation = try fields.requireValue("operation", try fields.enumValue("operation", Operation.self))
+        input = try Self.parseInput(try fields.requireValue("input", fields.value("input")))
+        format = try fields.enumValue("format", Format.self) ?? .jpeg
         quality = try fields.integer("quality", in: 1...100) ?? 80
         if fields.value("quality") != nil, format == .png {
             throw fields.fieldError("quality", "does not apply to PNG")
         }
-        destination = try fields.choice("output", Destination.self) ?? .file
+        destination = try fields.enumValue("output", Destination.self) ?? .file
         fileTTLSeconds = try fields.integer("file_ttl", in: 1...Limits.horizonSeconds) ?? 86_400
         if fields.value("file_ttl") != nil, destination != .stored {
             throw fields.fieldError("file_ttl", "applies only to \"output\": \"file_id\"")
@@ -60,7 +60,7 @@ struct ImageRequest: Sendable {
 
         let width = try fields.integer("width", in: 1...HandlerLimits.outputSide)
         let height = try fields.integer("height", in: 1...HandlerLimits.outputSide)
-        let fit = try fields.choice("fit", ImageGeometry.Fit.self)
+        let fit = try fields.enumValue("fit", ImageGeometry.Fit.self)
         switch operation {
         case .convert:
             guard width == nil, height == nil, fit == nil else {

@@ -98,7 +98,7 @@ struct Fields {
     }
 
     /// Returns the case of `Choice` whose raw value is in the field, or nil if the field is absent.
-    func choice<Choice: RawRepresentable & CaseIterable>(
+    func enumValue<Choice: RawRepresentable & CaseIterable>(
         _ name: String, _: Choice.Type
     ) throws(HandlerError) -> Choice? where Choice.RawValue == String {
         guard let text = try string(name) else { return nil }
@@ -110,7 +110,7 @@ struct Fields {
     }
 
     /// Returns `value`, or throws an error that the field `name` is required if `value` is nil.
-    func required<Value>(_ name: String, _ value: Value?) throws(HandlerError) -> Value {
+    func requireValue<Value>(_ name: String, _ value: Value?) throws(HandlerError) -> Value {
         guard let value else { throw fieldError(name, "is required") }
         return value
     }

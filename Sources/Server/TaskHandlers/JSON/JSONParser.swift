@@ -86,7 +86,7 @@ struct JSONParser {
 
     private mutating func parseDocument() throws(JSONError) -> OrderedJSON {
         let value = try parseValue(depth: 0)
-        try reader.finish()
+        try reader.expectEndOfInput()
         return value
     }
 
@@ -94,7 +94,7 @@ struct JSONParser {
         guard depth < Limits.handlerJSONDepth else {
             throw reader.syntaxError("nested deeper than \(Limits.handlerJSONDepth) levels")
         }
-        switch try reader.peek() {
+        switch try reader.peekValueKind() {
         case .object: return .object(try parseMembers(depth: depth))
         case .array: return .array(try parseElements(depth: depth))
         case .string: return .string(try reader.readString())
@@ -119,7 +119,7 @@ struct JSONParser {
         var elements: [OrderedJSON] = []
         var isFirst = true
         try reader.beginArray()
-        while try reader.nextElement(isFirst: &isFirst) { elements.append(try parseValue(depth: depth + 1)) }
+        while try reader.advanceToNextElement(isFirst: &isFirst) { elements.append(try parseValue(depth: depth + 1)) }
         return elements
     }
 

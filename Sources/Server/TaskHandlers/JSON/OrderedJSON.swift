@@ -40,7 +40,7 @@ enum OrderedJSON: Hashable, Sendable, JSONWritable {
     }
 
     /// The value encoded as compact JSON.
-    var bytes: [UInt8] { JSONWriter.bytes(of: self, reserving: 0) }
+    var bytes: [UInt8] { JSONWriter.encodedBytes(of: self, reserving: 0) }
 
     func write(to json: inout JSONWriter) {
         switch self {

@@ -63,7 +63,7 @@ struct ChildProgram: Sendable {
         }
 
         /// Reads available bytes, and returns false if there were none.
-        mutating func read() -> Bool {
+        mutating func readAvailableBytes() -> Bool {
             guard let number = descriptor?.number else { return false }
             var chunk = [UInt8](repeating: 0, count: 1 << 16)
             let count = chunk.withUnsafeMutableBytes { Foundation.read(number, $0.baseAddress, $0.count) }
@@ -182,12 +182,12 @@ struct ChildProgram: Sendable {
         /// Waits up to 20 ms for pipe activity. The program's exit closes the pipes, unless its children still hold
         /// them; the timeout covers that case.
         private func pollPipes(hasInput: Bool) {
-            func entry(_ channel: Channel, _ events: Int32) -> pollfd {
+            func makePollEntry(_ channel: Channel, _ events: Int32) -> pollfd {
                 pollfd(fd: channel.descriptor?.number ?? -1, events: Int16(events), revents: 0)
             }
             var entries = [
-                entry(output, POLLIN), entry(standardError, POLLIN), entry(lines, POLLIN),
-                entry(input, hasInput ? POLLOUT : 0),
+                makePollEntry(output, POLLIN), makePollEntry(standardError, POLLIN), makePollEntry(lines, POLLIN),
+                makePollEntry(input, hasInput ? POLLOUT : 0),
             ]
             poll(&entries, nfds_t(entries.count), 20)
         }
@@ -203,7 +203,8 @@ struct ChildProgram: Sendable {
         /// Reads from all output pipes and enforces their limits. Returns false if no data was available.
         @discardableResult
         private mutating func readPipes(_ program: ChildProgram) throws -> Bool {
-            let didRead = [output.read(), standardError.read(), lines.read()].contains(true)
+            let didRead = [output.readAvailableBytes(), standardError.readAvailableBytes(), lines.readAvailableBytes()]
+                .contains(true)
             guard output.bytes.count <= program.outputBytes else {
                 throw HandlerError(
                     type: "result_too_large",

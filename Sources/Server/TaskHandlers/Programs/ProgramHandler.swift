@@ -34,7 +34,7 @@ struct ProgramHandler: TaskHandler {
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let payload = try JSONParser.parse(attempt.payload, verbatimMember: "input")
         let fields = try Fields(payload, at: "payload", known: ["program", "arguments", "input", "environment"])
-        let name = try fields.required("program", try fields.string("program"))
+        let name = try fields.requireValue("program", try fields.string("program"))
         let arguments = try fields.strings("arguments", upTo: HandlerLimits.programArguments)
         guard !arguments.contains(where: { $0.utf8.contains(0) }) else {
             throw fields.fieldError("arguments", "must not contain NUL characters")
@@ -57,7 +57,7 @@ struct ProgramHandler: TaskHandler {
         termination.output = mask.applied(to: termination.output)
         lineContinuation.finish()
         try await listening
-        return try result(of: termination, name)
+        return try taskResult(of: termination, name)
     }
 
     private static func secretVariables(
@@ -133,7 +133,7 @@ struct ProgramHandler: TaskHandler {
         }
     }
 
-    private func result(of termination: ChildProgram.Termination, _ name: String) throws -> [UInt8] {
+    private func taskResult(of termination: ChildProgram.Termination, _ name: String) throws -> [UInt8] {
         guard termination.status != 0 else {
             return JSONParser.taskResult(from: termination.output)
         }

@@ -25,7 +25,7 @@ struct AttemptSecrets {
         _ reference: OrderedJSON, at location: String, for destination: SecretRules.Destination
     ) throws(HandlerError) -> String {
         let fields = try Fields(reference, at: location, known: ["secret", "prefix"])
-        let name = try fields.required("secret", try fields.string("secret"))
+        let name = try fields.requireValue("secret", try fields.string("secret"))
         let prefix = try fields.string("prefix") ?? ""
         guard SecretRules.isValidName(name) else {
             throw fields.fieldError("secret", "is not a valid secret name; use \(SecretRules.nameSyntax)")

@@ -25,7 +25,7 @@ struct SecretMask: Sendable, CustomReflectable {
         let words = secret.split(separator: " ")
         for text in [secret] + (words.count == 2 ? [String(words[1])] : [])
         where text.utf8.count >= HandlerLimits.minMaskedSecretBytes {
-            let escaped = text.unicodeScalars.map(Self.spellings)
+            let escaped = text.unicodeScalars.map(Self.possibleEncodings)
             // Add a literal-only pattern too, because two literal backslashes would otherwise match as one escaped
             // backslash.
             patterns += [text.unicodeScalars.map { [Array(String($0).utf8)] }, escaped]
@@ -37,7 +37,7 @@ struct SecretMask: Sendable, CustomReflectable {
 
     /// Returns the possible encodings of a character. The literal form is last, because `\` and `%` are prefixes of
     /// their own escapes.
-    private static func spellings(of scalar: Unicode.Scalar) -> [[UInt8]] {
+    private static func possibleEncodings(of scalar: Unicode.Scalar) -> [[UInt8]] {
         func escaped(_ units: [Int], _ mark: String, digits: Int) -> [String] {
             [false, true].map { isUpper in
                 units.map { unit in

@@ -54,33 +54,35 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
     /// Parses the rules. Errors never quote a line, because it may contain a secret by mistake.
     init(_ text: String) throws(SecretDirectory.Invalid) {
         for (index, line) in text.fileLines.enumerated() {
-            func expected(_ what: String) -> SecretDirectory.Invalid {
+            func syntaxError(expected what: String) -> SecretDirectory.Invalid {
                 SecretDirectory.Invalid(description: "line \(index + 1): expected \(what)")
             }
             if line.unicodeScalars.first(where: { !$0.properties.isWhitespace }) ?? "#" == "#" { continue }
             let sides = line.unicodeScalars.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
                 .map { $0.split { $0.properties.isWhitespace }.map { String($0) } }
-            guard sides.count == 2, sides[0].count == 1 else { throw expected("NAME = WHERE") }
+            guard sides.count == 2, sides[0].count == 1 else { throw syntaxError(expected: "NAME = WHERE") }
             let (name, words) = (sides[0][0], sides[1])
-            guard Self.isValidName(name) else { throw expected("a secret name of \(Self.nameSyntax)") }
+            guard Self.isValidName(name) else { throw syntaxError(expected: "a secret name of \(Self.nameSyntax)") }
             let destination: Destination
             switch (words.first ?? "", words.count) {
             case ("email", 1): destination = .email
             case ("http", 2):
                 // Dropped: the parse error could quote a password.
                 guard let site = try? WebAddress(words[1]), site.target == "/" else {
-                    throw expected("http://HOST or https://HOST, with an optional port and no path")
+                    throw syntaxError(expected: "http://HOST or https://HOST, with an optional port and no path")
                 }
                 destination = .http(site)
             case ("exec", 2...3):
                 guard !words[1].utf8.contains(UInt8(ascii: "/")) else {
-                    throw expected("a program name without a directory")
+                    throw syntaxError(expected: "a program name without a directory")
                 }
                 guard words.dropFirst(2).allSatisfy(Self.isValidVariableName) else {
-                    throw expected("a variable name of \(Self.variableSyntax)")
+                    throw syntaxError(expected: "a variable name of \(Self.variableSyntax)")
                 }
                 destination = .exec(program: words[1], variable: words.dropFirst(2).first)
-            default: throw expected("`http SITE`, `exec PROGRAM`, `exec PROGRAM VARIABLE` or `email` after the =")
+            default:
+                throw syntaxError(
+                    expected: "`http SITE`, `exec PROGRAM`, `exec PROGRAM VARIABLE` or `email` after the =")
             }
             rules.append(Rule(name: name, destination: destination))
         }

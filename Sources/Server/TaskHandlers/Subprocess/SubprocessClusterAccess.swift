@@ -30,7 +30,7 @@ final class SubprocessClusterAccess: ClusterAccess {
     }
 
     func fetchFile(_ id: TaskID) async throws(HandlerError) -> StoredFile {
-        try replayResponse(.file(id)) { reader throws(WireError) in try reader.storedFile() }
+        try replayResponse(.file(id)) { reader throws(WireError) in try reader.readStoredFile() }
     }
 
     func storeFile(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID {

@@ -18,9 +18,9 @@ enum SubprocessClusterRequest: Hashable, Sendable {
         switch self {
         case .add(let tasks):
             guard let workflow = attempt.workflow else { throw SubprocessOutput.invalidMessageError }
-            let ids = try await workflow.add(tasks)
+            let ids = try await workflow.addChildTasks(tasks)
             writer.writeArray(ids) { $0.writeTaskID($1) }
-        case .file(let id): writer.storedFile(try await attempt.requireCluster().fetchFile(id))
+        case .file(let id): writer.writeStoredFile(try await attempt.requireCluster().fetchFile(id))
         case .store(let file, let milliseconds):
             writer.writeTaskID(try await attempt.requireCluster().storeFile(file, for: milliseconds))
         case .parents(let task, let cursor):
@@ -49,7 +49,7 @@ enum SubprocessClusterRequest: Hashable, Sendable {
             writer.writeTaskID(id)
         case .store(let file, let milliseconds):
             writer.writeUInt8(3)
-            writer.storedFile(file)
+            writer.writeStoredFile(file)
             writer.writeVarint(milliseconds)
         case .parents(let task, let cursor):
             writer.writeUInt8(4)
@@ -65,9 +65,9 @@ enum SubprocessClusterRequest: Hashable, Sendable {
         switch try reader.readUInt8() {
         case 1:
             self = .add(
-                try reader.readArray(upTo: .max, "tasks") { reader throws(WireError) in try reader.childTask() })
+                try reader.readArray(upTo: .max, "tasks") { reader throws(WireError) in try reader.readChildTask() })
         case 2: self = .file(try reader.readTaskID())
-        case 3: self = .store(try reader.storedFile(), milliseconds: try reader.readVarint())
+        case 3: self = .store(try reader.readStoredFile(), milliseconds: try reader.readVarint())
         case 4:
             self = .parents(
                 of: try reader.readTaskID(),
@@ -79,7 +79,7 @@ enum SubprocessClusterRequest: Hashable, Sendable {
 }
 
 extension ByteWriter {
-    fileprivate mutating func storedFile(_ file: StoredFile) {
+    fileprivate mutating func writeStoredFile(_ file: StoredFile) {
         writeByteString(file.bytes)
         writeString(file.contentType)
         writeOptional(file.name) { $0.writeString($1) }
@@ -87,13 +87,13 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    mutating func storedFile() throws(WireError) -> StoredFile {
+    mutating func readStoredFile() throws(WireError) -> StoredFile {
         StoredFile(
             try readByteString(upTo: .max, "file"), contentType: try readString(upTo: .max, "type"),
-            name: try optionalName())
+            name: try readOptionalName())
     }
 
-    fileprivate mutating func childTask() throws(WireError) -> ChildTask {
+    fileprivate mutating func readChildTask() throws(WireError) -> ChildTask {
         var task = ChildTask(
             ref: try readString(upTo: .max, "name"), taskType: try readString(upTo: .max, "type"),
             payload: try readByteString(upTo: .max, "payload"),
@@ -101,12 +101,12 @@ extension ByteReader {
                 Int(try reader.readVarint32("place"))
             }
         )
-        task.group = try optionalName()
-        task.afterGroup = try optionalName()
+        task.group = try readOptionalName()
+        task.afterGroup = try readOptionalName()
         return task
     }
 
-    private mutating func optionalName() throws(WireError) -> String? {
+    private mutating func readOptionalName() throws(WireError) -> String? {
         try readOptionalString(upTo: .max, "name")
     }
 }

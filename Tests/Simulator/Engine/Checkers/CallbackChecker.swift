@@ -64,18 +64,18 @@ struct CallbackChecker {
                 return makeViolation("the payload of \(id) is not a callback message")
             }
             let content = message.message.data
-            guard let subject = subject(content.id, records[content.id]) else {
+            guard let subject = callbackExpectation(content.id, records[content.id]) else {
                 // The callback URL is unknown for a workflow step that only the registry stores. A missing task may
                 // have been a purged dead letter.
                 if submissions.isBulkPurgeRequested(nil) || submissions.sendTime(content.id) != nil
                     || world.redis?.results[content.id] != nil
-                    || inspector.isExempt(content.id, since: nil) || hasRedisLostData
+                    || inspector.isExemptFromChecks(content.id, since: nil) || hasRedisLostData
                 {
                     continue
                 }
                 return makeViolation("\(id) reports on \(content.id), which was never submitted")
             }
-            guard !inspector.isExempt(content.id, since: subject.sentAt) else { continue }
+            guard !inspector.isExemptFromChecks(content.id, since: subject.sentAt) else { continue }
             guard subject.url == message.url else {
                 return makeViolation(
                     "\(message.url) received the callback of \(content.id), whose callback URL is \(subject.url ?? "not set")"
@@ -95,8 +95,8 @@ struct CallbackChecker {
         }
         let parts = records.keys.filter { records[$0]?.spec.workflow != nil }.sorted()
         for id in submissions.ids + parts {
-            guard let subject = subject(id, records[id]), subject.url != nil,
-                !inspector.isExempt(id, since: subject.sentAt)
+            guard let subject = callbackExpectation(id, records[id]), subject.url != nil,
+                !inspector.isExemptFromChecks(id, since: subject.sentAt)
             else { continue }
             let stored = world.redis?.results[id].flatMap { ReportedOutcome(document: $0.document) }
             guard let outcome = records[id].flatMap({ ReportedOutcome($0) }) ?? stored, let end = outcome.finishedAt,
@@ -125,7 +125,7 @@ struct CallbackChecker {
             || world.observations.runs(of: id).contains { world.now - ($0.ended ?? world.now) < Self.maxDelay }
     }
 
-    private func subject(_ id: TaskID, _ record: TaskRecord?) -> Subject? {
+    private func callbackExpectation(_ id: TaskID, _ record: TaskRecord?) -> Subject? {
         if let known = submissions[id] {
             return Subject(url: known.task.spec.callbackURL, sentAt: known.sentAt) {
                 known.reportedOutcomes[$0]?.outcome.status.name

@@ -35,7 +35,7 @@ struct CancelAllChecker {
 
     private func shouldHaveBeenCancelled(_ record: TaskRecord) -> Bool {
         guard !record.status.isFinal, !record.isCancelRequested, let known = submissions[record.id],
-            PlannedTask.customer(of: known.serial) == customer, !known.isRetryRequested
+            PlannedTask.customerName(forSerial: known.serial) == customer, !known.isRetryRequested
         else { return false }
         return known.acceptedAt.map { $0 < requestedAt } ?? false
     }

@@ -108,7 +108,7 @@ final class ClusterInspector: @unchecked Sendable {
     private func inspectServedLedgers(_ core: NodeCore, at node: Int) -> Violation? {
         var list = ReadyList(at: world.now)
         let served = core.servedLedgers
-        let isListed = ReadyList.isDue(
+        let isListed = ReadyList.isSnapshotDue(
             after: readyLists[node]?.at, tasks: served.reduce(0) { $0 + $1.copy.state.tasks.count }, at: world.now)
         for served in served {
             let id = served.copy.id
@@ -133,7 +133,7 @@ final class ClusterInspector: @unchecked Sendable {
             if let violation = checkRetentionLimits(of: served, at: node) { return violation }
             // After a failover, tasks wait until the previous primary's permit has expired (rule R3).
             if isListed {
-                list.add(
+                list.addReadyTasks(
                     served.copy,
                     excluding: world.settings.nodeWithoutRareType == node ? SimulatedHandler.rareType : nil,
                     isFenced: served.term > .first && world.now - (servedSince[id]?.at ?? .zero) < .seconds(10))
@@ -264,7 +264,7 @@ final class ClusterInspector: @unchecked Sendable {
 
     private var checkedTaskCounts: [LedgerID: Int] = [:]
 
-    func ledger(of id: TaskID) -> LedgerID? {
+    func ledger(containing id: TaskID) -> LedgerID? {
         if let known = ledgerOfTask[id] { return known }
         return histories.keys.sorted().first { TaskID.tag(of: $0) == id.ledgerTag }
     }
@@ -285,11 +285,13 @@ final class ClusterInspector: @unchecked Sendable {
         }
     }
 
-    func history(of id: TaskID) -> LedgerHistory.History? { ledger(of: id).flatMap { histories[$0]?.tasks[id] } }
+    func history(of id: TaskID) -> LedgerHistory.History? {
+        ledger(containing: id).flatMap { histories[$0]?.tasks[id] }
+    }
 
     /// Returns whether the task is exempt from checks, because all replicas of its ledger were destroyed after the task
     /// was sent at `since`.
-    func isExempt(_ id: TaskID, since: Instant?) -> Bool {
+    func isExemptFromChecks(_ id: TaskID, since: Instant?) -> Bool {
         // Consider both the ledger that accepted the task and any ledger that has adopted it since.
         let owners = [ledgerOfTask[id]] + groundTruth.exemptLedgers.keys.filter { TaskID.tag(of: $0) == id.ledgerTag }
         guard let at = owners.compactMap({ $0.flatMap { groundTruth.exemptLedgers[$0] } }).max() else { return false }
@@ -299,14 +301,14 @@ final class ClusterInspector: @unchecked Sendable {
     /// Returns whether the task's idempotency key is exempt from checks. Data loss in any ledger counts, because the
     /// key's shard may have moved.
     func isKeyExempt(_ id: TaskID, since: Instant?) -> Bool {
-        isExempt(id, since: since)
+        isExemptFromChecks(id, since: since)
             || (Array(groundTruth.exemptLedgers.values) + Array(groundTruth.damagedLedgers.values)).contains { at in
                 since.map { $0 <= at + .seconds(1) } ?? true
             }
     }
 
     /// Returns the task's record from its primary, or otherwise from any backup replica.
-    func record(of id: TaskID) -> (record: TaskRecord, node: Int, isServed: Bool)? {
+    func findTaskRecord(of id: TaskID) -> (record: TaskRecord, node: Int, isServed: Bool)? {
         for node in world.nodes {
             let record = node.inspect { core in core.servedLedgers.lazy.compactMap { $0.copy.state[id] }.first } ?? nil
             if let record { return (record, node.index, true) }
@@ -347,7 +349,7 @@ struct ReadyList {
     init(at: Instant) { self.at = at }
 
     /// Returns whether a new snapshot is due. Large ledgers get one per second, because a snapshot visits every task.
-    static func isDue(after last: Instant?, tasks: Int, at now: Instant) -> Bool {
+    static func isSnapshotDue(after last: Instant?, tasks: Int, at now: Instant) -> Bool {
         tasks < 300 || last.map { now - $0 >= .seconds(1) } ?? true
     }
 
@@ -358,7 +360,7 @@ struct ReadyList {
 
     /// Adds the ready tasks of a ledger to the snapshot.
     /// - Parameter type: A task type that the node cannot run. Such tasks, like worker tasks, are left out of `best`.
-    mutating func add(_ copy: LedgerCopy, excluding type: String?, isFenced: Bool) {
+    mutating func addReadyTasks(_ copy: LedgerCopy, excluding type: String?, isFenced: Bool) {
         guard copy.state.usage.unfinishedCount > 0, copy.state.usage.unfinishedCount < 2000 else { return }
         for record in copy.state.tasks where record.status == .pending {
             let id = record.id

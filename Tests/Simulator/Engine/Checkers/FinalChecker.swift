@@ -118,17 +118,18 @@ struct FinalChecker {
         }
         let registry = world.redis?.results ?? [:]
         for id in submissions.ids {
-            guard let known = submissions[id], !inspector.isExempt(id, since: known.sentAt) else { continue }
+            guard let known = submissions[id], !inspector.isExemptFromChecks(id, since: known.sentAt) else { continue }
             if let violation = checkFinalOutcome(id, known, records[id], registry[id]?.document) { return violation }
             // Two tasks under one idempotency key are a violation if both still exist and neither is exempt.
-            guard known.task.spec.idempotency != nil, let first = submissions.id(of: known.serial), first != id,
+            guard known.task.spec.idempotency != nil, let first = submissions.taskID(forSerial: known.serial),
+                first != id,
                 !inspector.isKeyExempt(first, since: known.sentAt), records[id] != nil || registry[id] != nil,
                 records[first] != nil || registry[first] != nil
             else { continue }
             return Violation(.keyTwice, "\(known.serial) exists as both \(first) and \(id)", at: now)
         }
         let results = ResultChecker(world: world, groundTruth: groundTruth) { [inspector, submissions] id in
-            inspector.isExempt(id, since: submissions[id]?.sentAt)
+            inspector.isExemptFromChecks(id, since: submissions[id]?.sentAt)
         }
         if let violation = results.firstViolation(in: records) { return violation }
         if let violation = WorkflowChecker(self).firstViolation(in: records) { return violation }
@@ -143,7 +144,7 @@ struct FinalChecker {
         for (parent, outcome) in zip(record.spec.dependencies.parents, record.parents) {
             guard let outcome, let known = submissions[parent], !known.isRetryRequested,
                 !responseChecker.mayBePurged(parent),
-                !inspector.isExempt(parent, since: known.sentAt)
+                !inspector.isExemptFromChecks(parent, since: known.sentAt)
             else { continue }
             if outcome.end == .lost, responseChecker.mayBeLostWithRegistry(parent) { continue }
             let reported = known.reportedOutcomes[1]?.outcome.status.name
@@ -162,7 +163,7 @@ struct FinalChecker {
         for (id, token) in world.redis?.writes ?? [] {
             guard let history = inspector.history(of: id),
                 let end = token.run == history.run ? history.end?.token : history.earlierEnds[token.run], end != token,
-                !inspector.isExempt(id, since: submissions[id]?.sentAt)
+                !inspector.isExemptFromChecks(id, since: submissions[id]?.sentAt)
             else { continue }
             return Violation(
                 .registryDiffers, "\(id) finished under \(end), but the registry had it under \(token)", at: world.now)

@@ -96,32 +96,36 @@ final class HandlerRunChecker: @unchecked Sendable {
     private func checkStart(_ run: Observations.HandlerRun, after earlier: [Observations.HandlerRun]) -> Violation? {
         let now = world.now
         let known = submissions[run.task]
-        let isExempt = inspector.isExempt(run.task, since: known?.sentAt)
+        let isExempt = inspector.isExemptFromChecks(run.task, since: known?.sentAt)
         let what = "\(run.task) under \(run.token) at node \(run.node)"
         if !isExempt {
-            func suspect(_ property: Invariant, _ detail: String) {
+            func recordSuspectedViolation(_ property: Invariant, _ detail: String) {
                 suspectedViolations.append(
                     SuspectedViolation(earlier: nil, task: run.task, violation: Violation(property, detail, at: now)))
             }
             if let other = earlier.first(where: { $0.token == run.token }) {
-                suspect(.tokenTwice, "\(what) already started at node \(other.node)")
+                recordSuspectedViolation(.tokenTwice, "\(what) already started at node \(other.node)")
             } else if run.worker == nil, plan.checksFence, !groundTruth.mayHaveFalseExitProof,
                 let other = earlier.first(where: { $0.token > run.token })
             {
                 let late = (now - other.began).milliseconds
-                suspect(.lateStart, "\(what) started \(late) ms after \(other.token) at node \(other.node)")
+                recordSuspectedViolation(
+                    .lateStart, "\(what) started \(late) ms after \(other.token) at node \(other.node)")
             } else if known?.task.spec.delivery == .atMostOnce,
                 let other = earlier.first(where: { $0.token.run == run.token.run })
             {
-                suspect(.onceTwice, "\(what) already started under \(other.token) at node \(other.node)")
+                recordSuspectedViolation(
+                    .onceTwice, "\(what) already started under \(other.token) at node \(other.node)")
             }
-            if let problem = checkpointProblem(run, after: earlier) { suspect(.checkpointLost, "\(what) \(problem)") }
+            if let problem = checkpointProblem(run, after: earlier) {
+                recordSuspectedViolation(.checkpointLost, "\(what) \(problem)")
+            }
             if let known {
                 if let violation = checkStartTime(run, known) { return violation }
                 checkOrderingKey(run, known, what)
             }
             if let known, let reason = blockedReason(known.task.spec.dependencies) {
-                suspect(.startedBlocked, "\(what) started, but only \(reason)")
+                recordSuspectedViolation(.startedBlocked, "\(what) started, but only \(reason)")
             }
         }
         if let (reported, at) = known?.reportedOutcomes[run.token.run], !isExempt,
@@ -176,7 +180,7 @@ final class HandlerRunChecker: @unchecked Sendable {
     private func blockedReason(_ dependencies: TaskDependencies) -> String? {
         guard dependencies.onFailure != .run else { return nil }
         let completed = dependencies.parents.count { parent in
-            inspector.isExempt(parent, since: submissions[parent]?.sentAt)
+            inspector.isExemptFromChecks(parent, since: submissions[parent]?.sentAt)
                 || world.observations.runs(of: parent).contains { $0.end == .completed }
         }
         guard completed < min(Int(dependencies.needed ?? .max), dependencies.parents.count) else { return nil }
@@ -187,8 +191,8 @@ final class HandlerRunChecker: @unchecked Sendable {
     /// start after a task that was submitted once this task had been accepted.
     private func checkOrderingKey(_ run: Observations.HandlerRun, _ known: Submissions.KnownTask, _ what: String) {
         guard let key = known.task.spec.orderingKey else { return }
-        for id in submissions.ids(orderedBy: key) where id != run.task {
-            guard let other = submissions[id], !inspector.isExempt(id, since: other.sentAt) else { continue }
+        for id in submissions.taskIDs(withOrderingKey: key) where id != run.task {
+            guard let other = submissions[id], !inspector.isExemptFromChecks(id, since: other.sentAt) else { continue }
             let runs = world.observations.runs(of: id)
             if let begun = runs.first, run.token.run == 1, known.acceptedAt.map({ $0 < other.sentAt }) ?? false {
                 suspectedViolations.append(
@@ -217,7 +221,7 @@ final class HandlerRunChecker: @unchecked Sendable {
     func checkScheduleOverlap(_ run: Observations.HandlerRun, _ firing: Firing) {
         for id in submissions.schedules.tasks(of: firing.schedule).suffix(100) where id != run.task {
             guard let last = world.observations.runs(of: id).last, last.end == nil, last.began <= run.began,
-                !inspector.isExempt(id, since: submissions.schedules.knownSince(id)),
+                !inspector.isExemptFromChecks(id, since: submissions.schedules.firstSeenTime(of: id)),
                 duplicateCause(last, since: last.began) == nil
             else { continue }
             suspectedViolations.append(
@@ -234,7 +238,7 @@ final class HandlerRunChecker: @unchecked Sendable {
     func resolveSuspectedViolations() -> Violation? {
         defer { suspectedViolations = [] }
         for suspect in suspectedViolations {
-            if inspector.isExempt(suspect.task, since: submissions[suspect.task]?.sentAt) { continue }
+            if inspector.isExemptFromChecks(suspect.task, since: submissions[suspect.task]?.sentAt) { continue }
             guard let earlier = suspect.earlier, let cause = duplicateCause(earlier, since: earlier.began) else {
                 return suspect.violation
             }
@@ -260,7 +264,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         {
             return .suspicion
         }
-        if let ledger = inspector.ledger(of: run.task) {
+        if let ledger = inspector.ledger(containing: run.task) {
             if let damagedAt = groundTruth.damagedLedgers[ledger], damagedAt > since - .seconds(10) {
                 return .destroyed
             }
@@ -362,7 +366,8 @@ final class HandlerRunChecker: @unchecked Sendable {
             let found = node.inspect { core -> (type: String, limit: UInt32, tasks: [TaskID])? in
                 guard let view = core.view, machine.installedView?.number == view.number,
                     let record = core.servedLedgers.lazy.compactMap({ $0.copy.state[run.task] }).first,
-                    record.lease?.token == run.token, let limit = view.settings.type(record.spec.type).concurrency
+                    record.lease?.token == run.token,
+                    let limit = view.settings.typeSettings(named: record.spec.type).concurrency
                 else { return nil }
                 let installedAt = VirtualClock.trueTimestamp(
                     machine.installedAt + groundTruth.clockError + .milliseconds(20))
@@ -394,7 +399,7 @@ final class HandlerRunChecker: @unchecked Sendable {
     /// Checks, when a run has ended, that its owner learned of the start if there was enough time.
     func checkOwnerKnowsStart(of run: Observations.HandlerRun) -> Violation? {
         guard run.worker == nil, world.now - run.began > .seconds(3), groundTruth.isFaultFree(since: run.began),
-            let (record, owner, isServed) = inspector.record(of: run.task), isServed, let lease = record.lease,
+            let (record, owner, isServed) = inspector.findTaskRecord(of: run.task), isServed, let lease = record.lease,
             lease.token == run.token, !lease.isStarted
         else { return nil }
         return Violation(
@@ -471,7 +476,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                 guard let other = served.lazy.compactMap({ $0.copy.state[item.id] }).first, other.status == .pending,
                     other.attempts == item.attempts,
                     // A concurrency limit or circuit breaker of its type may hold the other task back.
-                    view.settings.type(other.spec.type) == TypeSettings(name: other.spec.type)
+                    view.settings.typeSettings(named: other.spec.type) == TypeSettings(name: other.spec.type)
                 else { continue }
                 if item.priority != record.spec.priority,
                     wasPromotedByOlderTask(record, before: item.key, since: list.at, served)

@@ -205,7 +205,7 @@ struct LedgerHistory {
         }
         if case .keysBound(let bindings) = entry.event {
             for binding in bindings
-            where binding.name == OrphanedCopy.adoptionMarker(of: binding.task, in: binding.name.shard) {
+            where binding.name == OrphanedCopy.adoptionMarkerKey(of: binding.task, in: binding.name.shard) {
                 adopted.insert(binding.task)
                 adopted.formUnion(workflowMembers[binding.task]?.open ?? [])
             }
@@ -267,7 +267,7 @@ struct LedgerHistory {
             guard token.run == history.run || preexisting.contains(id) else {
                 return (.staleFailure, "\(id) was completed under \(token) in run \(history.run)")
             }
-            return recordEnd(&history, id, token, "completed")
+            return recordTaskOutcome(&history, id, token, "completed")
         case .failed(_, let token, _, _, _):
             guard
                 history.lease == token || history.end != nil || history.canFailWithoutLease && history.lease == nil
@@ -278,7 +278,7 @@ struct LedgerHistory {
                     "\(id) failed under \(token), but the current lease is \(Self.describe(history.lease))"
                 )
             }
-            return recordEnd(&history, id, token, "failed")
+            return recordTaskOutcome(&history, id, token, "failed")
         case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _), .suspended(_, let token, _, _, _):
             guard history.lease == token && history.end == nil || isLeaseUnknown(id, history) else {
                 return (
@@ -292,8 +292,8 @@ struct LedgerHistory {
             }
         case .released: history.awaited = []
         case .amended(_, let change): for parent in change.staleParents { history.parentEnds[parent] = nil }
-        case .cancelled: return recordEnd(&history, id, history.lease, "cancelled")
-        case .expired: return recordEnd(&history, id, history.lease, "expired")
+        case .cancelled: return recordTaskOutcome(&history, id, history.lease, "cancelled")
+        case .expired: return recordTaskOutcome(&history, id, history.lease, "expired")
         case .evicted:
             history.isEvicted = true
             if let workflow = history.workflow, let ref = history.removableRef {
@@ -332,9 +332,9 @@ struct LedgerHistory {
             if let open = workflowMembers[id]?.open.min(), !preexisting.contains(id) {
                 return (.falseWorkflow, "\(id) is \(status.name), but its task \(open) has not finished")
             }
-            return recordEnd(&history, id, nil, status.name)
+            return recordTaskOutcome(&history, id, nil, status.name)
         case .dependencyEnded(_, let parent, let outcome, _):
-            return recordParentEnd(&history, id, parent, outcome.end)
+            return recordParentOutcome(&history, id, parent, outcome.end)
         }
         return nil
     }
@@ -352,7 +352,7 @@ struct LedgerHistory {
     }
 
     /// Records the outcome of a dependency, which may in turn fail or cancel the dependent task.
-    private mutating func recordParentEnd(
+    private mutating func recordParentOutcome(
         _ history: inout History, _ id: TaskID, _ parent: TaskID, _ end: ParentOutcome.End
     ) -> (Invariant, String)? {
         guard !preexisting.contains(id), history.awaited.remove(parent) == nil else { return nil }
@@ -370,10 +370,11 @@ struct LedgerHistory {
         guard wasWaiting, history.end == nil, history.dependencies.onFailure != .run,
             completed + history.openParents.count < needed
         else { return nil }
-        return self.recordEnd(&history, id, nil, history.dependencies.onFailure == .fail ? "failed" : "cancelled")
+        return self.recordTaskOutcome(
+            &history, id, nil, history.dependencies.onFailure == .fail ? "failed" : "cancelled")
     }
 
-    private mutating func recordEnd(
+    private mutating func recordTaskOutcome(
         _ history: inout History, _ id: TaskID, _ token: FencingToken?, _ kind: String
     ) -> (Invariant, String)? {
         // An outcome that existed when the history was reset may never have been committed.

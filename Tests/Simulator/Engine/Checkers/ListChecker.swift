@@ -40,7 +40,7 @@ struct ListChecker {
 
     private func mustBeListed(_ record: TaskRecord) -> Bool {
         guard !record.status.isFinal, let known = submissions[record.id],
-            PlannedTask.customer(of: known.serial) == customer, !known.isRetryRequested
+            PlannedTask.customerName(forSerial: known.serial) == customer, !known.isRetryRequested
         else { return false }
         return known.acceptedAt.map { $0 < requestedAt } ?? false
     }

@@ -195,7 +195,7 @@ final class QueueChecker: @unchecked Sendable {
         let bursts = 1 + views.count { $0 >= begin - Self.settlingTime }
         // Clocks differ by at most 2%, and credits lent earlier are used within their lifetime.
         let seconds = Double((now - begin + Limits.creditLifetime).nanoseconds) / 1e9 * 1.03
-        let allowed = Double(rate) / 1000 * seconds + Double(bursts) * (Double(Limits.burst(of: rate)) + 1)
+        let allowed = Double(rate) / 1000 * seconds + Double(bursts) * (Double(Limits.burstSize(forRate: rate)) + 1)
         guard Double(count) > allowed else { return nil }
         return Violation(
             .rateExceeded,
@@ -221,7 +221,7 @@ final class QueueChecker: @unchecked Sendable {
         // A home cannot count attempts whose ledger has no primary, or whose lease was revoked.
         let tasks = Set(
             running.filter { [self] run in
-                guard let (record, _, isServed) = inspector.record(of: run.task), isServed else { return false }
+                guard let (record, _, isServed) = inspector.findTaskRecord(of: run.task), isServed else { return false }
                 return record.lease?.token == run.token
             }.map(\.task))
         guard tasks.count > Int(limit) else { return nil }

@@ -66,7 +66,7 @@ final class ResponseChecker: @unchecked Sendable {
         case .diagnosis: nil
         case .workflow(let id, let lookup, let node, let requestedAt):
             checkWorkflowLookup(lookup, id, by: node, requestedAt)
-        case .added(let addition): checkAddition(addition)
+        case .added(let addition): checkAddedStepsAreReplicated(addition)
         case .bulkChange(let bulkChange, let outcome, _, let requestedAt):
             recordBulkPurge(bulkChange, outcome, requestedAt)
         case .bulkCancel(let customer, let outcome, _, let requestedAt):
@@ -74,15 +74,15 @@ final class ResponseChecker: @unchecked Sendable {
                 customer: customer, requestedAt: requestedAt, world: world, groundTruth: groundTruth,
                 submissions: submissions
             )
-            .violation(after: outcome, isExempt: isExempt)
+            .violation(after: outcome, isExempt: isExemptFromChecks)
         case .backup(let checker): checker.firstViolation()
-        case .revoked(let digest): checkRevocation(of: digest)
+        case .revoked(let digest): checkTokenRevocation(of: digest)
         case .list(let customer, let page, let node, let requestedAt):
             ListChecker(
                 customer: customer, requestedAt: requestedAt, world: world, groundTruth: groundTruth,
                 submissions: submissions
             )
-            .violation(after: page, by: node, isExempt: isExempt)
+            .violation(after: page, by: node, isExempt: isExemptFromChecks)
         case .earlierState(let id, _, .failure(.unknown), let node, let requestedAt):
             checkNotFound(id, "unknown", by: node, requestedAt)
         case .earlierState(let id, _, .failure(.expired), let node, let requestedAt):
@@ -184,7 +184,7 @@ final class ResponseChecker: @unchecked Sendable {
             groundTruth.viewSince + .seconds(5) < requestedAt
         else { return nil }
         for id in submissions.deadLetters {
-            guard let known = submissions[id], !known.isRetryRequested, !isExempt(id),
+            guard let known = submissions[id], !known.isRetryRequested, !isExemptFromChecks(id),
                 bulkChange.queue == nil || bulkChange.queue == known.task.spec.queue,
                 let (reported, at) = known.reportedOutcomes[1], at < requestedAt,
                 reported.status == .failed, reported.failure == bulkChange.error
@@ -201,7 +201,7 @@ final class ResponseChecker: @unchecked Sendable {
         -> Violation?
     {
         guard let known = submissions.workflows[id], let accepted = known.acceptedAt, accepted < requestedAt,
-            !inspector.isExempt(id, since: known.sentAt)
+            !inspector.isExemptFromChecks(id, since: known.sentAt)
         else { return nil }
         switch lookup {
         case .failure(.unknown), .failure(.expired):
@@ -219,7 +219,7 @@ final class ResponseChecker: @unchecked Sendable {
         -> Violation?
     {
         diagnosisCount += 1
-        if isExempt(id) { return nil }
+        if isExemptFromChecks(id) { return nil }
         var leases: Set<[UInt64]> = []
         var run: UInt32 = 1
         for (number, transition) in diagnosis.transitions.enumerated() {
@@ -274,7 +274,7 @@ final class ResponseChecker: @unchecked Sendable {
     )
         -> Violation?
     {
-        guard let known = submissions[id], !isExempt(id) else { return nil }
+        guard let known = submissions[id], !isExemptFromChecks(id) else { return nil }
         groundTruth.updateClockError()
         let past = EarlierStateChecker(id: id, known: known, time: time, world: world, groundTruth: groundTruth)
         earlierStateCount += 1
@@ -309,7 +309,7 @@ final class ResponseChecker: @unchecked Sendable {
             }
             // A new view may have removed this replica between the commit and the response, or the disk may have been
             // lost.
-            guard hasTask == false, !isLate, !isExempt(task.id), groundTruth.damagedLedgers.isEmpty,
+            guard hasTask == false, !isLate, !isExemptFromChecks(task.id), groundTruth.damagedLedgers.isEmpty,
                 world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(name)
             else { continue }
             // A view that removes this replica may have been installed since the last inspection.
@@ -326,8 +326,8 @@ final class ResponseChecker: @unchecked Sendable {
 
     /// Checks that steps added to a workflow are on every replica that the newest view lists for the workflow's ledger.
     /// The last step represents all of them.
-    private func checkAddition(_ addition: Observations.Addition) -> Violation? {
-        guard let id = addition.ids.last, let ledger = inspector.ledger(of: addition.workflow),
+    private func checkAddedStepsAreReplicated(_ addition: Observations.Addition) -> Violation? {
+        guard let id = addition.ids.last, let ledger = inspector.ledger(containing: addition.workflow),
             let assignment = groundTruth.view?.ledger(ledger), groundTruth.damagedLedgers.isEmpty,
             groundTruth.exemptLedgers[ledger] == nil
         else { return nil }
@@ -361,7 +361,7 @@ final class ResponseChecker: @unchecked Sendable {
         if let violation = submissions.checkLedgerTask(id, snapshot.spec, at: world.now, isCommitted: false) {
             return violation
         }
-        if !isExempt(id),
+        if !isExemptFromChecks(id),
             let violation = submissions.checkReportedState(
                 id, run: snapshot.run, isCommitted: isAcknowledged || snapshot.status.isFinal,
                 priority: snapshot.spec.priority, requestedAt: requestedAt, at: world.now)
@@ -369,7 +369,8 @@ final class ResponseChecker: @unchecked Sendable {
             return violation
         }
         guard let outcome = ReportedOutcome(snapshot) else {
-            guard let (reported, at) = submissions[id]?.reportedOutcomes[snapshot.run], at < requestedAt, !isExempt(id)
+            guard let (reported, at) = submissions[id]?.reportedOutcomes[snapshot.run], at < requestedAt,
+                !isExemptFromChecks(id)
             else { return nil }
             return Violation(
                 .twoOutcomes,
@@ -390,16 +391,18 @@ final class ResponseChecker: @unchecked Sendable {
 
     private func checkOutcome(_ id: TaskID, _ outcome: ReportedOutcome, from node: Int) -> Violation? {
         outcomeCount += 1
-        if isExempt(id) { return nil }
+        if isExemptFromChecks(id) { return nil }
         if let violation = submissions.checkReportedOutcome(id, outcome, at: world.now) { return violation }
         return checkOutcomeIsPossible(id, outcome)
     }
 
-    private func isExempt(_ id: TaskID) -> Bool { inspector.isExempt(id, since: submissions[id]?.sentAt) }
+    private func isExemptFromChecks(_ id: TaskID) -> Bool {
+        inspector.isExemptFromChecks(id, since: submissions[id]?.sentAt)
+    }
 
     /// Checks that an outcome follows from what the handlers did, or from the task's options.
     func checkOutcomeIsPossible(_ id: TaskID, _ outcome: ReportedOutcome) -> Violation? {
-        guard let known = submissions[id], !isExempt(id) else { return nil }
+        guard let known = submissions[id], !isExemptFromChecks(id) else { return nil }
         let runs = world.observations.runs(of: id).filter { $0.token.run == outcome.run }
         let isPossible: Bool
         switch outcome.status {
@@ -445,7 +448,9 @@ final class ResponseChecker: @unchecked Sendable {
     }
 
     private func checkNotFound(_ id: TaskID, _ how: String, by node: Int, _ requestedAt: Instant) -> Violation? {
-        guard let known = submissions[id], let accepted = known.acceptedAt, accepted < requestedAt, !isExempt(id) else {
+        guard let known = submissions[id], let accepted = known.acceptedAt, accepted < requestedAt,
+            !isExemptFromChecks(id)
+        else {
             return nil
         }
         if mayBePurged(id) { return nil }
@@ -471,14 +476,14 @@ final class ResponseChecker: @unchecked Sendable {
     /// Returns whether the task's ledger has evicted the task, or was retired, after the outcome was written to Redis.
     func isOnlyInRegistry(_ id: TaskID) -> Bool {
         if inspector.history(of: id)?.isEvicted == true || inspector.isEvicted(id) { return true }
-        return inspector.ledger(of: id).map { groundTruth.view?.ledger($0) == nil } ?? false
+        return inspector.ledger(containing: id).map { groundTruth.view?.ledger($0) == nil } ?? false
     }
 }
 
 extension ResponseChecker {
     /// Checks that no node with a permit still accepts a revoked API token. Skipped if all replicas of a ledger were
     /// lost, because the settings may have been lost too.
-    private func checkRevocation(of digest: [UInt8]) -> Violation? {
+    private func checkTokenRevocation(of digest: [UInt8]) -> Violation? {
         let acceptingNode = world.nodes.firstIndex { node in
             node.inspect {
                 $0.service.security.hasLatestSettings

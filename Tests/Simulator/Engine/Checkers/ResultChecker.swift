@@ -50,7 +50,8 @@ struct ResultChecker {
 extension SimulatedNode {
     /// Returns whether the node's disk has the result file with the correct checksum.
     func hasIntactResult(_ id: ResultID, _ result: DetachedResult) -> Bool {
-        disk.contents(ResultFile.name(id, Int(result.byteCount))).map(ResultFile.checksum) == result.checksum
+        disk.contents(ResultFile.fileName(for: id, byteCount: Int(result.byteCount))).map(ResultFile.checksum)
+            == result.checksum
     }
 }
 

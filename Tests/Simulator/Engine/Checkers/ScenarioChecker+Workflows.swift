@@ -42,7 +42,7 @@ extension ScenarioChecker {
             workflow.followUps = []
         case (.released, .root): problem = retryProblem(of: workflow)
         case (.workflowEnded(_, let status, _, _, _), .root(let plan)):
-            problem = endProblem(of: root, workflow, status, plan)
+            problem = workflowOutcomeProblem(of: root, workflow, status, plan)
         case (.released, .step) where state.pause == nil: try checkJoin(of: id, state, workflow)
         case (.leased, .step): try checkParents(of: id, state, workflow)
         case (.evicted, .step) where committedTasks[root]?.end == nil:
@@ -132,7 +132,9 @@ extension ScenarioChecker {
         return nil
     }
 
-    private func endProblem(of root: TaskID, _ workflow: Workflow, _ status: TaskStatus, _ plan: WorkflowPlan)
+    private func workflowOutcomeProblem(
+        of root: TaskID, _ workflow: Workflow, _ status: TaskStatus, _ plan: WorkflowPlan
+    )
         -> String?
     {
         let completed = workflow.steps.filter { committedTasks[$0]?.end?.kind == "completed" }

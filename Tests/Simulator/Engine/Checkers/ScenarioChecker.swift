@@ -93,7 +93,7 @@ struct ScenarioChecker {
     /// Returns whether all entries of the task's ledger were seen. A ledger may be deleted before its last entries are
     /// inspected.
     func isLedgerFullyObserved(of id: TaskID) -> Bool {
-        inspector.ledger(of: id).flatMap { groundTruth.view?.ledger($0) } != nil
+        inspector.ledger(containing: id).flatMap { groundTruth.view?.ledger($0) } != nil
     }
 
     /// Returns whether `time` is shorter than `milliseconds` on every node's clock. Always false if the plan contains a

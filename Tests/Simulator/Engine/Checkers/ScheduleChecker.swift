@@ -64,11 +64,11 @@ final class ScheduleChecker: @unchecked Sendable {
             else { continue }
             var time = max(baseline.clocks[home], schedule.since)
             let until = Timestamp(milliseconds: clocks[home].milliseconds - Self.maxDelayMilliseconds)
-            while let next = timing.next(after: time), next <= until {
+            while let next = timing.nextFiring(after: time), next <= until {
                 time = next
                 checkCount += 1
                 let firing = Firing(schedule: schedule.name, version: schedule.version, time: next)
-                let spec = TaskSpec(type: "t").task(of: firing, delay: 0)
+                let spec = TaskSpec(type: "t").makeSpec(forFiring: firing, delay: 0)
                 guard let key = spec.idempotency?.key else { continue }
                 let name = KeyName(key: key, orderingKey: spec.orderingKey)
                 let isBound =
@@ -76,7 +76,7 @@ final class ScheduleChecker: @unchecked Sendable {
                         core.servedLedgers.contains { $0.copy.id == ledger.id && $0.copy.state.keys[name] != nil }
                     } ?? true
                 guard !isBound else { continue }
-                let problem = world.nodes[home].inspect { $0.problem(ofSchedule: schedule.name) } ?? nil
+                let problem = world.nodes[home].inspect { $0.firingBlocker(ofSchedule: schedule.name) } ?? nil
                 // A schedule whose queue is full fires when the queue has capacity again.
                 if let problem, problem.hasSuffix("is full"), hasBoundedQueue(schedule, view) { break }
                 return Violation(

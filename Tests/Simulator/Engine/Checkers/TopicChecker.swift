@@ -33,7 +33,7 @@ struct TopicChecker {
         }
         for id in records.keys.sorted() {
             guard let root = records[id], root.spec.isWorkflow, let topic = SubmittedTopics.topic(of: root.spec),
-                let message = submissions.topics[topic], !inspector.isExempt(id, since: message.sentAt)
+                let message = submissions.topics[topic], !inspector.isExemptFromChecks(id, since: message.sentAt)
             else { continue }
             if let problem = messageProblem(of: root, tasks[id] ?? [], topic, message) {
                 return makeViolation("\(topic), published as \(id), \(problem)")
@@ -42,7 +42,7 @@ struct TopicChecker {
         for topic in submissions.topics.topics {
             guard let message = submissions.topics[topic], let reported = message.tasks else { continue }
             for (name, id) in reported.sorted(by: { $0.key < $1.key })
-            where records[id] == nil && !inspector.isExempt(id, since: message.sentAt) {
+            where records[id] == nil && !inspector.isExemptFromChecks(id, since: message.sentAt) {
                 guard world.redis?.results[id] == nil, !responseChecker.mayBePurged(id),
                     !(hasRedisLostData && responseChecker.isOnlyInRegistry(id))
                 else {
@@ -63,7 +63,7 @@ struct TopicChecker {
             if let other = tasks.first(where: { !ids.contains($0.id) }) { return "has the unexpected task \(other.id)" }
             if hasAllRecords, tasks.count != ids.count { return "has \(tasks.count) of its \(ids.count) tasks" }
         } else if hasAllRecords {
-            let versions = tasks.map { ($0.spec.workflow?.ref ?? "", SubmittedTopics.version(of: $0.spec)) }
+            let versions = tasks.map { ($0.spec.workflow?.ref ?? "", SubmittedTopics.subscriptionVersion(of: $0.spec)) }
             let problem = submissions.topics.fanOutProblem(
                 of: topic, Dictionary(versions, uniquingKeysWith: { first, _ in first }), from: message.sentAt,
                 to: submissions.topics.firstSeenTime(root.id) ?? world.now, exemptUntil: exemptUntil)

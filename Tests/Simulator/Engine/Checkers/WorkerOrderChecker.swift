@@ -71,6 +71,6 @@ final class WorkerOrderChecker: @unchecked Sendable {
     private func hasNoLimits(_ spec: TaskSpec, in view: View) -> Bool {
         let queue = view.settings.queue(spec.queue)
         return !queue.isPaused && queue.rate == nil && queue.concurrency == nil
-            && view.settings.type(spec.type) == TypeSettings(name: spec.type)
+            && view.settings.typeSettings(named: spec.type) == TypeSettings(name: spec.type)
     }
 }

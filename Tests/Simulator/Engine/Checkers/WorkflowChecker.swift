@@ -44,7 +44,9 @@ struct WorkflowChecker {
             members[part.workflow, default: []].append(record)
         }
         for id in submissions.workflows.accepted {
-            guard let known = submissions.workflows[id], !inspector.isExempt(id, since: known.sentAt) else { continue }
+            guard let known = submissions.workflows[id], !inspector.isExemptFromChecks(id, since: known.sentAt) else {
+                continue
+            }
             guard let root = records[id] else {
                 if isInRegistry(id) { continue }
                 return Violation(.lost, "the workflow \(id) was accepted, but no longer exists", at: world.now)
@@ -81,14 +83,14 @@ struct WorkflowChecker {
         }
         if root.status == .cancelled, !known.isCancelRequested { return "was cancelled without a request" }
         return compensationProblem(steps, members, isComplete) ?? callbackProblem(members, isComplete, known)
-            ?? orderProblem(steps)
+            ?? dependencyOrderProblem(steps)
     }
 
     /// Returns a problem if a step was never submitted or added, or exists twice.
     private func unexpectedStepProblem(_ steps: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow) -> String? {
         // Derive the refs from the submission, because a step that added other steps may be evicted before them.
         let addable = known.addable.union(
-            known.draft.steps.flatMap { Self.refs(from: $0.ref, HandlerScript($0.spec.payload)) })
+            known.draft.steps.flatMap { Self.refsIncludingDescendants(from: $0.ref, HandlerScript($0.spec.payload)) })
         var refs: Set<String> = []
         for step in steps {
             let ref = step.spec.workflow?.ref ?? ""
@@ -119,9 +121,10 @@ struct WorkflowChecker {
     }
 
     /// Returns the step's ref, followed by the refs of all steps that it adds directly or indirectly.
-    private static func refs(from ref: String, _ script: HandlerScript?) -> [String] {
+    private static func refsIncludingDescendants(from ref: String, _ script: HandlerScript?) -> [String] {
         guard let script else { return [ref] }
-        return [ref] + zip(script.childRefs(of: ref), script.childScripts).flatMap { refs(from: $0, $1) }
+        return [ref]
+            + zip(script.childRefs(of: ref), script.childScripts).flatMap { refsIncludingDescendants(from: $0, $1) }
     }
 
     private static func childRefs(of step: TaskRecord) -> [String] {
@@ -172,7 +175,7 @@ struct WorkflowChecker {
     }
 
     /// Returns a problem if a step started before its dependencies had completed.
-    private func orderProblem(_ steps: [TaskRecord]) -> String? {
+    private func dependencyOrderProblem(_ steps: [TaskRecord]) -> String? {
         for step in steps where step.spec.dependencies.onFailure == .cancel {
             guard let began = world.observations.runs(of: step.id).first?.began else { continue }
             for parent in step.spec.dependencies.parents {

@@ -7,7 +7,7 @@ extension FaultInjector {
         switch fault.kind {
         case .redisFlush:
             guard groundTruth.allNodesKnowCluster else { return weakenedCounts[fault.kind, default: 0] += 1 }
-            redis.flush()
+            redis.flushAll()
         case .redisDown, .redisEmpty:
             redisOutages += 1
             if fault.kind == .redisEmpty { isRedisEmptied = true }
@@ -20,7 +20,7 @@ extension FaultInjector {
             let condition: VirtualRedis.Condition = fault.kind == .redisReplica ? .replica : .full
             redis.condition = condition
             scheduleUnlessHealed(after: length) { if redis.condition == condition { redis.condition = .healthy } }
-        case .redisEvicting: redis.evict()
+        case .redisEvicting: redis.evictRandomResults()
         case .redisSlow:
             redis.latency = .milliseconds(Int64(fault.amount))
             scheduleUnlessHealed(after: length) { [self] in redis.latency = redisLatency }
@@ -48,7 +48,7 @@ extension FaultInjector {
             world.nodes.count < 8, !world.runningNodes.isEmpty
         else { return weakenedCounts[.redisFlushWithNewNode, default: 0] += 1 }
         quietUntil = world.now + .seconds(4)
-        redis.flush()
+        redis.flushAll()
         let node = world.addNode(seeds: [])
         trackNewNodes()
         node.start()

@@ -53,7 +53,7 @@ final class FaultInjector: @unchecked Sendable {
 
     func scheduleFaults() {
         for fault in plan.faults {
-            world.after(.milliseconds(Int64(fault.at))) { [self] in
+            world.schedule(after: .milliseconds(Int64(fault.at))) { [self] in
                 guard !isHealed else { return }
                 if fault.trigger == .none {
                     inject(fault, fault.node)
@@ -71,7 +71,7 @@ final class FaultInjector: @unchecked Sendable {
         guard let index = armed.firstIndex(where: { $0.trigger == trigger }), !isHealed else { return }
         let fault = armed.remove(at: index)
         watchViewInstalls()
-        world.after(.microseconds(Int64(fault.delay))) { [self] in
+        world.schedule(after: .microseconds(Int64(fault.delay))) { [self] in
             if !isHealed { inject(fault, fault.targetsFixedNode ? fault.node : node) }
         }
     }
@@ -130,8 +130,8 @@ final class FaultInjector: @unchecked Sendable {
                     takeDown(other, for: length / (2 * count), fault) { self.world.nodes[other].crash(.kill) }
                 }
             }
-        case .pause, .sleep: pause(victim, fault.kind == .pause ? .stopped : .asleep, for: length)
-        case .leave: leave(victim, returnsAfter: fault.amount.isMultiple(of: 2) ? length : nil)
+        case .pause, .sleep: pauseNode(victim, fault.kind == .pause ? .stopped : .asleep, for: length)
+        case .leave: makeNodeLeave(victim, returnsAfter: fault.amount.isMultiple(of: 2) ? length : nil)
         case .join: addJoiningNode()
         case .machineReplacement: replaceMachine(victim, for: length, fault)
         case .redisFlushWithNewNode: flushRedisAndAddNode()
@@ -157,7 +157,7 @@ final class FaultInjector: @unchecked Sendable {
 
     /// Runs `action` after `delay`, unless all faults have been healed by then.
     func scheduleUnlessHealed(after delay: Duration, _ action: @escaping @Sendable () -> Void) {
-        world.after(delay) { [self] in if !isHealed { action() } }
+        world.schedule(after: delay) { [self] in if !isHealed { action() } }
     }
 
     // MARK: Processes
@@ -189,7 +189,7 @@ final class FaultInjector: @unchecked Sendable {
         guard wasUp else { return }
         let foreignNode = world.addForeignNode(at: victim, named: world.nodes[fault.other].name)
         foreignNodes[victim] = foreignNode
-        scheduleUnlessHealed(after: .milliseconds(Int64(random.logUniform(1...900)))) { [self] in
+        scheduleUnlessHealed(after: .milliseconds(Int64(random.drawLogUniform(in: 1...900)))) { [self] in
             if foreignNodes[victim] === foreignNode { foreignNode.start() }
         }
     }
@@ -198,7 +198,7 @@ final class FaultInjector: @unchecked Sendable {
         trackNewNodes()
         guard downCounts[node] == 0, !groundTruth.machines[node].isOutOfService, case .down = world.nodes[node].state
         else { return }
-        start(node)
+        startNode(node)
     }
 
     /// Kills or pauses a node, starts a new machine with the same node name, and later brings the old node back. The
@@ -219,7 +219,9 @@ final class FaultInjector: @unchecked Sendable {
         let others = world.nodes.map(\.index).filter { !groundTruth.machines[$0].isOutOfService }
         let successor = world.addNode(seeds: Array(others.prefix(3)), named: node.name)
         trackNewNodes()
-        world.after(.milliseconds(Int64(random.logUniform(1...900)))) { [self] in startIfAllowed(successor.index) }
+        world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 1...900)))) { [self] in
+            startIfAllowed(successor.index)
+        }
         scheduleUnlessHealed(after: length) { [self] in
             groundTruth.recordFaultEnd([victim])
             eventLog.record(world.now, "node \(victim) returns after being replaced")
@@ -248,9 +250,9 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    private func start(_ node: Int) {
+    private func startNode(_ node: Int) {
         guard !wouldFoundSecondCluster(node) else {
-            world.after(.seconds(1)) { [self] in startIfAllowed(node) }
+            world.schedule(after: .seconds(1)) { [self] in startIfAllowed(node) }
             return
         }
         pauseCounts[node] = 0
@@ -270,7 +272,7 @@ final class FaultInjector: @unchecked Sendable {
         if wall < correct { node.clock.jumpWallClock(by: .microseconds(correct - wall)) }
     }
 
-    private func pause(_ victim: Int, _ kind: PauseKind, for length: Duration) {
+    private func pauseNode(_ victim: Int, _ kind: PauseKind, for length: Duration) {
         trackNewNodes()
         pauseCounts[victim] += 1
         groundTruth.recordFaultStart([victim])
@@ -285,7 +287,7 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    private func leave(_ victim: Int, returnsAfter length: Duration?) {
+    private func makeNodeLeave(_ victim: Int, returnsAfter length: Duration?) {
         trackNewNodes()
         guard !groundTruth.machines[victim].isReplaced else { return weakenedCounts[.leave, default: 0] += 1 }
         guard length != nil || plan.hasRedis || groundTruth.view != nil || canFoundCluster(without: victim) else {
@@ -329,7 +331,7 @@ final class FaultInjector: @unchecked Sendable {
         let away = world.nodes.map(\.index).filter { groundTruth.machines[$0].isOutOfService }
         let node = world.addNode(seeds: Array((others + away).prefix(3)))
         trackNewNodes()
-        start(node.index)
+        startNode(node.index)
     }
 
     func trackNewNodes() {
@@ -343,16 +345,16 @@ final class FaultInjector: @unchecked Sendable {
 
     /// Returns the delay between the start of a poison task and the crash. The crash may come before or after the start
     /// is on disk. The delay is the same for every attempt of the task.
-    func poisonDelay(of id: TaskID) -> Duration {
+    func poisonTaskCrashDelay(of id: TaskID) -> Duration {
         var random = SeededGenerator(seed: plan.seed, for: "poison \(id)")
-        return .microseconds(Int64(random.logUniform(1...3000)))
+        return .microseconds(Int64(random.drawLogUniform(in: 1...3000)))
     }
 
     /// Crashes the node that is running a poison task, and restarts the node after a random delay.
     func crashByPoisonTask(_ node: Int) {
         guard !isHealed else { return }
         let fault = Fault(number: -1, kind: .crash, at: 0, length: 0, node: node, other: 0, side: 0, amount: 0)
-        let length = Duration.milliseconds(Int64(random.logUniform(200...3000)))
+        let length = Duration.milliseconds(Int64(random.drawLogUniform(in: 200...3000)))
         eventLog.record(world.now, "a poison task crashes node \(node)")
         takeDown(node, for: length, fault) { world.nodes[node].crash(.kill) }
     }
@@ -379,7 +381,7 @@ final class FaultInjector: @unchecked Sendable {
             case .neverStarted, .crashed:
                 break
             case .ended(let reason):
-                if reason.contains("was replaced"), groundTruth.transferName(of: node.index) { continue }
+                if reason.contains("was replaced"), groundTruth.transferNodeName(of: node.index) { continue }
                 if reason != SimulatedNode.requestedLeaveReason, !groundTruth.mayExitOnDiskFault(node.index) {
                     return Violation(.stoppedItself, "node \(node.index): \(reason)", at: world.now)
                 }
@@ -414,7 +416,7 @@ final class FaultInjector: @unchecked Sendable {
         if fault.kind == .flapping { scheduleFlapping(number, until: world.now + length) }
         let touched = effect.nodes
         scheduleUnlessHealed(after: length) { [self] in
-            networkFaults.remove(number)
+            networkFaults.removeEffect(number)
             groundTruth.recordFaultEnd(touched)
         }
     }
@@ -423,9 +425,9 @@ final class FaultInjector: @unchecked Sendable {
     /// may then know less about recent events than they did before their restart.
     private func isolateThenRestartOthers(_ fault: Fault, _ victim: Int, after length: Duration) {
         injectNetworkFault(fault, victim, for: length)
-        let last = Duration.milliseconds(Int64(min(fault.length, random.logUniform(100...2000))))
+        let last = Duration.milliseconds(Int64(min(fault.length, random.drawLogUniform(in: 100...2000))))
         for other in world.nodes.indices where other != victim && fault.restartedNodes?.contains(other) ?? true {
-            let late = Duration.milliseconds(Int64(random.logUniform(1...300) - 1))
+            let late = Duration.milliseconds(Int64(random.drawLogUniform(in: 1...300) - 1))
             scheduleUnlessHealed(after: length - last) { [self] in
                 takeDown(other, for: last + late, fault) { world.nodes[other].crash(.kill) }
             }
@@ -433,9 +435,9 @@ final class FaultInjector: @unchecked Sendable {
     }
 
     private func scheduleFlapping(_ number: Int, until end: Instant) {
-        scheduleUnlessHealed(after: .milliseconds(Int64(random.logUniform(100...3000)))) { [self] in
+        scheduleUnlessHealed(after: .milliseconds(Int64(random.drawLogUniform(in: 100...3000)))) { [self] in
             guard world.now < end else { return }
-            networkFaults.toggle(number)
+            networkFaults.toggleEffect(number)
             scheduleFlapping(number, until: end)
         }
     }

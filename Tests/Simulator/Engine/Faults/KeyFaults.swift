@@ -28,8 +28,8 @@ final class KeyFaults: @unchecked Sendable {
         world.network.tap = { [unowned self] bytes, from, to in
             // Replace recorded datagrams rarely, because old datagrams mention generations that have ended.
             if recorded.count < Self.recordedDatagrams {
-                if random.chance(10) { recorded.append((bytes, from, to)) }
-            } else if random.chance(1) {
+                if random.drawBool(percent: 10) { recorded.append((bytes, from, to)) }
+            } else if random.drawBool(percent: 1) {
                 recorded[Int.random(in: recorded.indices, using: &random)] = (bytes, from, to)
             }
         }
@@ -40,7 +40,7 @@ final class KeyFaults: @unchecked Sendable {
     func injectAndCheck() -> Violation? {
         replayDatagram()
         forgeJoinMessage()
-        if random.chance(10) { advanceKeyRotation() }
+        if random.drawBool(percent: 10) { advanceKeyRotation() }
         for node in world.runningNodes {
             guard node.inspect({ $0.knownMembers.contains { $0.id.name.rawValue == Self.forger } }) == true else {
                 continue
@@ -59,7 +59,7 @@ final class KeyFaults: @unchecked Sendable {
         case 1: datagram.bytes[offset] ^= 1 << UInt8.random(in: 0..<8, using: &random)
         default: break
         }
-        world.network.inject(datagram.bytes, from: datagram.from, at: datagram.to)
+        world.network.injectSpoofedDatagram(datagram.bytes, from: datagram.from, at: datagram.to)
     }
 
     /// Sends a forged join message, either as plain text or behind the header of a recorded encrypted datagram.
@@ -70,9 +70,9 @@ final class KeyFaults: @unchecked Sendable {
         let id = NodeID(name: name, generation: Generation(1))
         let join = GossipMessage(
             sender: id, load: LoadDigest(), viewNumber: 0, body: .join, rumors: [.alive(id, Incarnation(0), profile)])
-        let beginning = random.chance(50) ? Array(template.bytes.prefix(DatagramCipher.overheadBytes)) : []
+        let beginning = random.drawBool(percent: 50) ? Array(template.bytes.prefix(DatagramCipher.overheadBytes)) : []
         let bytes = beginning + GossipCodec(cluster: SimulatedNode.cluster).encode(join)
-        world.network.inject(bytes, from: template.from, at: template.to)
+        world.network.injectSpoofedDatagram(bytes, from: template.from, at: template.to)
     }
 
     /// Performs one step of the key rotation that the manual describes: add the new key to every node's file, then

@@ -78,12 +78,12 @@ struct NetworkFaults {
         return lastEffectNumber
     }
 
-    mutating func remove(_ number: Int) {
+    mutating func removeEffect(_ number: Int) {
         effects.removeAll { $0.number == number }
         applyEffects()
     }
 
-    mutating func toggle(_ number: Int) {
+    mutating func toggleEffect(_ number: Int) {
         guard let index = effects.firstIndex(where: { $0.number == number }) else { return }
         effects[index].effect.isOn.toggle()
         applyEffects()
@@ -96,9 +96,9 @@ struct NetworkFaults {
         for from in 0..<nodes {
             for to in 0..<nodes where from != to {
                 if effects.contains(where: { $0.effect.isCut(from, to) }) {
-                    network.cut(from: from, to: to)
+                    network.cutPath(from: from, to: to)
                 } else {
-                    network.heal(from: from, to: to)
+                    network.healPath(from: from, to: to)
                 }
                 network.setRefusing(effects.contains { $0.effect.isRefused(from, to) }, from: from, to: to)
                 var path = base

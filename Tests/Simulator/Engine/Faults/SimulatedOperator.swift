@@ -42,7 +42,7 @@ final class SimulatedOperator: @unchecked Sendable {
         guard let (view, node) = newest else { return }
         recoveryCount += 1
         groundTruth.recordRollback(to: view)
-        node.call {
+        node.callService {
             "\(await $0.admin.forceRecovery(abandoningLedgers: false))"
         } _: { [eventLog, world] outcome in
             eventLog.record(world.now, "apus recover at node \(node.index): \(outcome ?? "no response")")
@@ -63,7 +63,7 @@ final class SimulatedOperator: @unchecked Sendable {
         // Assume that the node gives up every ledger it does not hold, because it may not know yet which peers are
         // running.
         groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.isHeld(by: node.name) }.map(\.id))
-        node.call {
+        node.callService {
             await $0.admin.forceRecovery(abandoningLedgers: true)
         } _: { [self] outcome in
             if case .forced? = outcome { giveUpCount += 1 }

@@ -80,7 +80,7 @@ final class GroundTruth: @unchecked Sendable {
     func nodeIndex(named name: NodeName) -> Int? { names[name] }
 
     /// Returns the index of the node that is the primary of the task's ledger in the newest view.
-    func owner(of id: TaskID) -> Int? {
+    func ownerNodeIndex(of id: TaskID) -> Int? {
         (view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }?.primary.name).flatMap { names[$0] }
     }
 
@@ -98,7 +98,7 @@ final class GroundTruth: @unchecked Sendable {
     ///
     /// - Returns: Whether the transfer is valid.
     @discardableResult
-    func transferName(of node: Int, to successor: Int? = nil) -> Bool {
+    func transferNodeName(of node: Int, to successor: Int? = nil) -> Bool {
         let name = world.nodes[node].name
         let namesake = world.nodes.last { $0.name == name && $0.index != node && $0.isUp }
         guard let successor = successor ?? namesake?.index, let since = machines[successor].replacedAt else {
@@ -118,12 +118,12 @@ final class GroundTruth: @unchecked Sendable {
         return true
     }
 
-    private func updateNames(in view: View) {
+    private func updateNodeNames(in view: View) {
         for member in view.members where self.view?.member(member.id) == nil {
             guard let holder = names[member.id.name], world.nodes[holder].peer != member.profile.peer,
                 let successor = world.nodes.first(where: { $0.peer == member.profile.peer })
             else { continue }
-            transferName(of: holder, to: successor.index)
+            transferNodeName(of: holder, to: successor.index)
         }
     }
 
@@ -155,7 +155,7 @@ final class GroundTruth: @unchecked Sendable {
         }
         guard view.number > self.view?.number ?? 0 else { return nil }
         viewCount += 1
-        updateNames(in: view)
+        updateNodeNames(in: view)
         if let old = self.view {
             for member in old.members where view.member(member.id) == nil { removedMembers.insert(member.id) }
             // Between two inspections, a damaged replica may have become the primary and drained the ledger.

@@ -80,10 +80,10 @@ final class Submissions: @unchecked Sendable {
         if sent[serial] == nil { sent[serial] = Sent(task: task, at: now) }
     }
 
-    func ids(orderedBy key: String) -> [TaskID] { ordered[key] ?? [] }
+    func taskIDs(withOrderingKey key: String) -> [TaskID] { ordered[key] ?? [] }
 
     /// Returns the ID under which the task with this serial number was first accepted.
-    func id(of serial: String) -> TaskID? { idBySerial[serial] }
+    func taskID(forSerial serial: String) -> TaskID? { idBySerial[serial] }
 
     func recordResponse(_ serial: String, _ disposition: Disposition, at now: Instant) {
         guard sent[serial] != nil else { return }
@@ -126,7 +126,7 @@ final class Submissions: @unchecked Sendable {
         // `CallbackChecker` checks deliveries at the end, because the task that a delivery reports on may become known
         // later.
         if spec.isDelivery { return nil }
-        guard let serial = PlannedTask.serial(of: spec), let request = sent[serial] else {
+        guard let serial = PlannedTask.serialNumber(of: spec), let request = sent[serial] else {
             return Violation(.resurrected, "\(id) is in a ledger, but was never submitted", at: now)
         }
         if case .rejected = request.disposition {
@@ -170,7 +170,7 @@ final class Submissions: @unchecked Sendable {
     }
 
     func isCancelRequested(_ task: KnownTask) -> Bool {
-        task.isCancelRequested || bulkCancelledCustomers.contains(PlannedTask.customer(of: task.serial))
+        task.isCancelRequested || bulkCancelledCustomers.contains(PlannedTask.customerName(forSerial: task.serial))
     }
 
     // MARK: Task changes

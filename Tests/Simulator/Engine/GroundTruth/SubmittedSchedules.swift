@@ -18,7 +18,7 @@ final class SubmittedSchedules: @unchecked Sendable {
 
     func tasks(of schedule: String) -> [TaskID] { tasks[schedule] ?? [] }
 
-    func knownSince(_ id: TaskID) -> Instant? { known[id] }
+    func firstSeenTime(of id: TaskID) -> Instant? { known[id] }
 
     /// Records a schedule's task that was found in a ledger. Returns a violation if the schedule was never requested,
     /// or the firing already has another task.

@@ -65,13 +65,13 @@ final class SubmittedTopics: @unchecked Sendable {
 
     // MARK: Subscriptions
 
-    func isChanging(_ name: String) -> Bool { changes[name]?.last.map { $0.respondedAt == nil } ?? false }
+    func isSubscriptionChanging(_ name: String) -> Bool { changes[name]?.last.map { $0.respondedAt == nil } ?? false }
 
-    func recordRequest(_ name: String, _ subscribed: Subscribed?, at now: Instant) {
+    func recordSubscriptionRequest(_ name: String, _ subscribed: Subscribed?, at now: Instant) {
         changes[name, default: []].append(Change(requestedAt: now, subscribed: subscribed))
     }
 
-    func recordResponse(_ name: String, _ outcome: SettingsOutcome?, at now: Instant) {
+    func recordSubscriptionResponse(_ name: String, _ outcome: SettingsOutcome?, at now: Instant) {
         guard var all = changes[name], var last = all.popLast() else { return }
         switch outcome {
         case .rejected, .unavailable: break
@@ -133,7 +133,9 @@ final class SubmittedTopics: @unchecked Sendable {
         return nil
     }
 
-    static func version(of spec: TaskSpec) -> String? { spec.metadata.first { $0.key == versionKey }?.value }
+    static func subscriptionVersion(of spec: TaskSpec) -> String? {
+        spec.metadata.first { $0.key == versionKey }?.value
+    }
 
     // MARK: Messages
 
@@ -191,7 +193,7 @@ final class SubmittedTopics: @unchecked Sendable {
             messages[topic]?.id = id
             messages[topic]?.tasks = Dictionary(tasks, uniquingKeysWith: { first, _ in first })
             for task in accepted { topicOf[task.id] = topic }
-            let versions = draft.steps.map { ($0.ref, Self.version(of: $0.spec)) }
+            let versions = draft.steps.map { ($0.ref, Self.subscriptionVersion(of: $0.spec)) }
             return checkFanOut(
                 topic, Dictionary(versions, uniquingKeysWith: { first, _ in first }), by: node, sent: sent, at: now,
                 exemptUntil)

@@ -34,7 +34,7 @@ final class SubmittedWorkflows: @unchecked Sendable {
     }
 
     /// Returns the ID of the first acknowledged workflow with this name.
-    func id(of name: String) -> TaskID? { ids[name] }
+    func workflowID(named name: String) -> TaskID? { ids[name] }
 
     func recordResponse(_ draft: WorkflowDraft, _ submission: WorkflowSubmissionOutcome?, at now: Instant) {
         guard let sentAt = firstSentAt[draft.name ?? ""] else { return }
@@ -55,9 +55,9 @@ final class SubmittedWorkflows: @unchecked Sendable {
     /// The confirmed additions of steps by clients, in the order of their confirmation.
     private(set) var additions: [Observations.Addition] = []
 
-    func recordAdditionRequest(_ refs: [String], to id: TaskID) { known[id]?.addable.formUnion(refs) }
+    func recordAddStepsRequest(_ refs: [String], to id: TaskID) { known[id]?.addable.formUnion(refs) }
 
-    func recordAddition(_ addition: Observations.Addition) { additions.append(addition) }
+    func recordAddedSteps(_ addition: Observations.Addition) { additions.append(addition) }
 
     func recordCancelRequest(_ id: TaskID) { known[id]?.isCancelRequested = true }
 

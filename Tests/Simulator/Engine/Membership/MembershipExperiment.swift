@@ -104,7 +104,7 @@ package enum MembershipExperiment {
             var cluster = DetectionCluster(size, parameters, seed: random.next(), report: report)
             if parameters.crashes > 0 {
                 let count = parameters.crashes * (index + 1) / sizes.count - parameters.crashes * index / sizes.count
-                cluster.crashAndRestart(count)
+                cluster.crashAndRestart(times: count)
             } else {
                 cluster.runSteadyState(for: .seconds(parameters.nodeHours * 3600 / Double(sizes.count * size)))
             }
@@ -173,11 +173,11 @@ private struct DetectionCluster {
         for index in 0..<count {
             nodes.append(
                 Node(
-                    machine: Self.makeMachine(index, 1, parameters, &random), isSlow: index < slow,
+                    machine: Self.makeGossipProtocol(index, 1, parameters, &random), isSlow: index < slow,
                     burst: Instant.distantFuture..<Instant.distantFuture))
         }
         for index in 0..<slow { scheduleNextBurst(of: index) }
-        start(Array(nodes.indices))
+        startNodes(Array(nodes.indices))
     }
 
     static func identity(_ index: Int, _ generation: UInt64) -> NodeID {
@@ -187,7 +187,7 @@ private struct DetectionCluster {
 
     static func address(_ index: Int) -> Address { Address(host: "10.0.0.1", port: UInt16(index)) }
 
-    static func makeMachine(
+    static func makeGossipProtocol(
         _ index: Int, _ generation: UInt64, _ parameters: MembershipExperiment.Parameters,
         _ random: inout SeededGenerator
     ) -> GossipProtocol {
@@ -208,7 +208,7 @@ private struct DetectionCluster {
         report.nodeHours += duration.secondsValue / 3600 * Double(nodes.count)
     }
 
-    mutating func crashAndRestart(_ times: Int) {
+    mutating func crashAndRestart(times: Int) {
         for _ in 0..<times {
             // Poll instead of checking after every event, because each check visits all pairs of nodes.
             let limit = now + .seconds(60)
@@ -271,14 +271,14 @@ private struct DetectionCluster {
 
     private mutating func restartNode(_ index: Int) {
         nodes[index].generation += 1
-        nodes[index].machine = Self.makeMachine(index, nodes[index].generation, parameters, &random)
+        nodes[index].machine = Self.makeGossipProtocol(index, nodes[index].generation, parameters, &random)
         nodes[index].isRunning = true
         nodes[index].isPlugged = true
         for other in nodes.indices { beliefs[index * nodes.count + other] = Belief() }
-        start([index])
+        startNodes([index])
     }
 
-    private mutating func start(_ indices: [Int]) {
+    private mutating func startNodes(_ indices: [Int]) {
         let seeds = nodes.indices.map(Self.address)
         for index in indices { handle(.join(seeds: seeds), by: index) }
     }
@@ -383,12 +383,12 @@ private struct DetectionCluster {
         case .declaredDead:
             nodes[index].generation += 1
             schedule(.restart(Self.identity(index, nodes[index].generation)), to: index, after: .milliseconds(5))
-        case .memberChanged(let record, let was): recordBelief(record, was: was, by: index)
+        case .memberChanged(let record, let was): recordObservedMemberState(record, was: was, by: index)
         case .loadChanged, .probeAcknowledged, .nameTaken, .laterGenerationEnded, .left: break
         }
     }
 
-    private mutating func recordBelief(_ record: MemberRecord, was: MemberState?, by observer: Int) {
+    private mutating func recordObservedMemberState(_ record: MemberRecord, was: MemberState?, by observer: Int) {
         changes += 1
         let subject = Int(record.profile.gossip.port)
         let generation = record.id.generation.rawValue

@@ -46,7 +46,7 @@ package final class APICluster: @unchecked Sendable {
     private func start() throws {
         for node in world.nodes { node.start() }
         try waitUntilReplicated()
-        _ = try lease()
+        _ = try leaseReadyTasks()
     }
 
     package func wait(for what: String, upTo limit: Duration = .seconds(20), _ condition: () throws -> Bool) throws {
@@ -76,18 +76,18 @@ package final class APICluster: @unchecked Sendable {
 
     /// Calls a node's service, and runs the simulation until the response arrives.
     /// - Parameter index: The node to call, or nil to use the running nodes in round-robin order.
-    package func call<Value: Sendable>(
+    package func callService<Value: Sendable>(
         at index: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) throws -> Value {
         let slot = ResultBox<Value>()
-        node(index).call(body) { slot.value = $0 }
+        selectNode(at: index).callService(body) { slot.value = $0 }
         requests += 1
         world.run(until: { slot.value != nil }, atMost: .seconds(20))
         guard let value = slot.value else { throw Failure("a node did not respond") }
         return value
     }
 
-    private func node(_ index: Int?) -> SimulatedNode {
+    private func selectNode(at index: Int?) -> SimulatedNode {
         index.map { world.nodes[$0] } ?? world.runningNodes[requests % world.runningNodes.count]
     }
 
@@ -96,34 +96,35 @@ package final class APICluster: @unchecked Sendable {
     package func request(
         _ method: String, _ path: String, _ body: String = "", at index: Int? = nil, token: String? = nil
     ) throws -> Response {
-        guard let direct = node(index).api else { throw Failure("the node is down") }
+        guard let direct = selectNode(at: index).api else { throw Failure("the node is down") }
         let api = token == nil ? direct : direct.requiringTokens
         let headers = token.map { ["Authorization": "Bearer \($0)"] } ?? [:]
-        let (status, bytes) = try call(at: index) { _ in
+        let (status, bytes) = try callService(at: index) { _ in
             await api.sendRequest(method, path, Array(body.utf8), headers: headers)
         }
         return Response(status: status, body: bytes)
     }
 
     /// Leases every ready task of `workType`, without waiting.
-    package func lease(for duration: Duration = .seconds(600), at index: Int? = nil) throws -> [LeasedTask] {
+    package func leaseReadyTasks(for duration: Duration = .seconds(600), at index: Int? = nil) throws -> [LeasedTask] {
         guard let worker = NodeName("worker") else { preconditionFailure("invalid name") }
         let request = LeaseRequest(worker: worker, taskTypes: [Self.workType], limit: 100, leaseDuration: duration)
-        guard case .tasks(let tasks, _) = try call(at: index, { await $0.workers.leaseTasks(request) }) else {
+        guard case .tasks(let tasks, _) = try callService(at: index, { await $0.workers.leaseTasks(request) }) else {
             return []
         }
         return tasks
     }
 
-    package func finish(_ lease: WorkerLease, _ outcome: LeaseOutcome) throws {
-        guard case .settled(true, _, _)? = try call({ await $0.workers.reportOutcomes([(lease, outcome)]).first })
+    package func reportOutcome(_ lease: WorkerLease, _ outcome: LeaseOutcome) throws {
+        guard
+            case .settled(true, _, _)? = try callService({ await $0.workers.reportOutcomes([(lease, outcome)]).first })
         else {
             throw Failure("the outcome of \(lease.attempt.id) was not recorded")
         }
     }
 
     /// Kills a node and starts it again.
-    package func restart(_ index: Int) throws {
+    package func restartNode(_ index: Int) throws {
         world.nodes[index].crash(.kill)
         world.run(for: .milliseconds(300))
         world.nodes[index].start()
@@ -131,10 +132,10 @@ package final class APICluster: @unchecked Sendable {
     }
 
     /// Exports all pages of a backup file, and returns their bytes.
-    package func backup() throws -> [UInt8] {
+    package func exportBackup() throws -> [UInt8] {
         var (lines, cursor): ([UInt8], String?) = ([], nil)
         repeat {
-            let page = try call { [cursor] service in
+            let page = try callService { [cursor] service in
                 await Self.captureResult { try await service.backups.exportBackup(after: cursor, onlySettings: false) }
             }.get()
             (lines, cursor) = (lines + page.lines, page.next)
@@ -144,7 +145,7 @@ package final class APICluster: @unchecked Sendable {
 
     /// Takes a backup and restores it into a new cluster with an empty Redis, which replaces this one.
     package func replaceByRestoredBackup(nodes: Int = 1) throws {
-        let lines = try backup()
+        let lines = try exportBackup()
         var settings = world.settings
         settings.seed &+= 1 << 32
         settings.nodes = nodes
@@ -155,7 +156,7 @@ package final class APICluster: @unchecked Sendable {
             node.clock.jumpWallClock(by: .microseconds(Int64(time) - Int64(node.clock.microsecondsSince1970)))
         }
         try start()
-        _ = try call { [lines] service in
+        _ = try callService { [lines] service in
             await Self.captureResult { try await service.backups.restoreBackup(lines, RestoreOptions()) }
         }
         .get()

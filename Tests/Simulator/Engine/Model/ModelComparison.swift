@@ -16,8 +16,8 @@ final class ModelComparison {
     }
 
     /// Waits until every task has the model's status, then leases exactly what the model allows.
-    func check(within limit: Duration) throws {
-        model.applyConsequences()
+    func verifyClusterMatchesModel(within limit: Duration) throws {
+        model.applyAutomaticTransitions()
         var difference: String?
         do {
             try cluster.wait(for: "the model's state", upTo: limit) {
@@ -32,7 +32,7 @@ final class ModelComparison {
         cluster.world.run(for: .milliseconds(60))
         let expected = model.leasable.map(\.name)
         try cluster.wait(for: "leases of \(expected)", upTo: limit) {
-            for task in try cluster.lease() { try accept(task) }
+            for task in try cluster.leaseReadyTasks() { try verifyAndRecordLease(task) }
             return model.leasable.isEmpty
         }
     }
@@ -42,8 +42,8 @@ final class ModelComparison {
         for isOfWorkflows in [false, true] {
             var query = TaskQuery(limit: Limits.pageTasks)
             query.listsWorkflows = isOfWorkflows
-            for task in try cluster.call({ [query] in await $0.tasks.tasks(matching: query) }).tasks {
-                guard let name = Self.name(of: task.spec) else { continue }
+            for task in try cluster.callService({ [query] in await $0.tasks.tasks(matching: query) }).tasks {
+                guard let name = Self.taskName(of: task.spec) else { continue }
                 guard actual[name] == nil else {
                     if !task.status.isFinal { return "\(name) exists twice" }
                     continue
@@ -69,13 +69,13 @@ final class ModelComparison {
         }
     }
 
-    private static func name(of spec: TaskSpec) -> String? {
+    private static func taskName(of spec: TaskSpec) -> String? {
         if case .compensation? = spec.workflow?.role { return "undo " + (spec.workflow?.ref ?? "") }
         return spec.labels["name"]
     }
 
-    private func accept(_ leased: LeasedTask) throws {
-        let name = Self.name(of: leased.spec) ?? "an unnamed task"
+    private func verifyAndRecordLease(_ leased: LeasedTask) throws {
+        let name = Self.taskName(of: leased.spec) ?? "an unnamed task"
         guard let task = model.leasable.first(where: { $0.name == name }) else {
             throw APICluster.Failure("\(name) was leased, but must not run now")
         }

@@ -13,22 +13,24 @@ struct ModelGenerator {
     }
 
     mutating func drawNestedTask() -> ModelTask {
-        makeTask(.nested(steps: Int.random(in: 1...3, using: &random), hasCompensation: random.chance(40)))
+        makeTask(.nested(steps: Int.random(in: 1...3, using: &random), hasCompensation: random.drawBool(percent: 40)))
     }
 
     mutating func drawSingleTask() -> ModelTask {
-        let task = random.chance(20) ? drawNestedTask() : makeTask(.work)
+        let task = random.drawBool(percent: 20) ? drawNestedTask() : makeTask(.work)
         if task.kind == .work {
             addTimer(to: task, mayExpire: true)
-        } else if random.chance(30) {
+        } else if random.drawBool(percent: 30) {
             task.expiry = .short(model.nextSequenceNumber())
         }
-        if task.kind == .work, task.delay != .long, random.chance(50) {
+        if task.kind == .work, task.delay != .long, random.drawBool(percent: 50) {
             task.hasUniqueKey = true
             return task
         }
-        if random.chance(40) { task.signal = Self.signals.randomElement(using: &random) }
-        if random.chance(30), let parent = model.singles.randomElement(using: &random) { task.parents = [parent] }
+        if random.drawBool(percent: 40) { task.signal = Self.signals.randomElement(using: &random) }
+        if random.drawBool(percent: 30), let parent = model.singles.randomElement(using: &random) {
+            task.parents = [parent]
+        }
         return task
     }
 
@@ -45,22 +47,22 @@ struct ModelGenerator {
     /// and nested steps on their own, which would race with a step that expires at the moment of a retry.
     mutating func drawWorkflow() -> ModelWorkflow {
         let workflow = ModelWorkflow(
-            "w\(model.nextSequenceNumber())", random.pick([(.stop, 4), (.continue, 1), (.pause, 1)]))
-        let (hasDeadline, isSaga) = (random.chance(40), random.chance(60))
-        var steps = hasDeadline || random.chance(40) ? [] : [makeTask(.automatic)]
+            "w\(model.nextSequenceNumber())", random.pickWeighted([(.stop, 4), (.continue, 1), (.pause, 1)]))
+        let (hasDeadline, isSaga) = (random.drawBool(percent: 40), random.drawBool(percent: 60))
+        var steps = hasDeadline || random.drawBool(percent: 40) ? [] : [makeTask(.automatic)]
         for _ in 0..<Int.random(in: 1...4, using: &random) {
-            let kind: ModelTask.Kind = random.pick([(.work, 6), (.approval, 1), (.adder, 1)])
-            let step = !hasDeadline && random.chance(20) ? drawNestedTask() : makeTask(kind)
-            step.parents = steps.filter { _ in random.chance(50) }
+            let kind: ModelTask.Kind = random.pickWeighted([(.work, 6), (.approval, 1), (.adder, 1)])
+            let step = !hasDeadline && random.drawBool(percent: 20) ? drawNestedTask() : makeTask(kind)
+            step.parents = steps.filter { _ in random.drawBool(percent: 50) }
             let mayExpire = hasDeadline && !steps.contains { $0.expiry.isShort || $0.hasResponseWindow }
             if step.kind == .approval { step.hasResponseWindow = mayExpire }
             if step.kind == .work { addTimer(to: step, mayExpire: mayExpire) }
-            if random.chance(12) { step.signal = Self.signals.randomElement(using: &random) }
+            if random.drawBool(percent: 12) { step.signal = Self.signals.randomElement(using: &random) }
             steps.append(step)
         }
-        for step in steps { step.hasCompensation = isSaga && random.chance(60) }
-        if random.chance(35) {
-            let parents = [steps[0]] + steps.dropFirst().filter { _ in random.chance(50) }
+        for step in steps { step.hasCompensation = isSaga && random.drawBool(percent: 60) }
+        if random.drawBool(percent: 35) {
+            let parents = [steps[0]] + steps.dropFirst().filter { _ in random.drawBool(percent: 50) }
             for _ in 0..<Int.random(in: 3...9, using: &random) {
                 let member = makeTask(.work)
                 (member.group, member.parents) = ("g", parents)

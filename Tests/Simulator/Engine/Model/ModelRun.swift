@@ -35,11 +35,11 @@ package final class ModelRun {
     /// The planted bugs that this test must find. Only the build of `scripts/simulate --mutants` has any.
     package static var bugs: [String] { [] }
 
-    package static func plant(_ bug: String) {}
+    package static func plantBug(_ bug: String) {}
 
     /// Runs the test for one seed.
     /// - Returns: The first difference from the model and the actions that led to it, or nil if there is no difference.
-    package static func failure(seed: UInt64) -> String? {
+    package static func runAndDescribeFailure(seed: UInt64) -> String? {
         var run: ModelRun?
         do {
             run = try ModelRun(seed: seed)
@@ -65,11 +65,12 @@ package final class ModelRun {
         // No timer may fire in the middle of an action.
         var action: Action? = timersSince.map { began - $0 > .seconds(2) } == true ? .advanceTime : nil
         repeat {
-            action = action ?? generator.random.pick(Action.allCases.map { ($0, $0.weight) })
+            action = action ?? generator.random.pickWeighted(Action.allCases.map { ($0, $0.weight) })
             if let chosen = action, try perform(chosen) { break }
             action = nil
         } while true
-        try comparison.check(within: action == .failover || action == .restore ? .seconds(15) : .milliseconds(1500))
+        try comparison.verifyClusterMatchesModel(
+            within: action == .failover || action == .restore ? .seconds(15) : .milliseconds(1500))
         if !model.hasTimers {
             timersSince = nil
         } else if timersSince == nil {
@@ -81,7 +82,7 @@ package final class ModelRun {
         model.tasks.filter(isEligible).randomElement(using: &generator.random)
     }
 
-    private func id(_ name: String) -> String { comparison.ids[name]?.description ?? "unknown" }
+    private func taskID(named name: String) -> String { comparison.ids[name]?.description ?? "unknown" }
 
     /// Sends a request that must succeed, or must be rejected with 409 if `succeeds` is false.
     @discardableResult
@@ -102,7 +103,7 @@ package final class ModelRun {
         switch action {
         case .submitTask:
             let task = generator.drawSingleTask()
-            try send("POST", "/api/tasks", task.json { id($0.name) })
+            try send("POST", "/api/tasks", task.json { taskID(named: $0.name) })
             _ = model.submit(task)
         case .submitWorkflow:
             guard model.roots.count(where: { !$0.status.isFinal }) < 2 else { return false }
@@ -115,11 +116,11 @@ package final class ModelRun {
         case .submitNestedAndCancel: try submitNestedAndCancel()
         case .complete, .fail:
             guard let task = pickTask({ $0.status == .running }) else { return false }
-            try finish(task, succeeding: action == .complete)
+            try finishTask(task, succeeding: action == .complete)
         case .approve:
             guard let task = pickTask({ $0.kind == .approval && model.isReady($0) }) else { return false }
             let result = "\(1000 + model.nextSequenceNumber())"
-            try send("POST", "/api/tasks/\(id(task.name))/complete", #"{"result": \#(result)}"#, task.name)
+            try send("POST", "/api/tasks/\(taskID(named: task.name))/complete", #"{"result": \#(result)}"#, task.name)
             model.finish(task, .completed, result: result)
         case .signal:
             let (name, value) = (
@@ -131,8 +132,8 @@ package final class ModelRun {
                 throw APICluster.Failure("sending the signal returned \(response.text)")
             }
             model.signals[name] = model.signals[name] ?? value
-        case .cancelTask, .cancelWorkflow, .cancelQueue, .cancelSignals: return try cancel(action)
-        case .retryTask, .retryWorkflow, .retryByFilter, .retryByIDs: return try retry(action)
+        case .cancelTask, .cancelWorkflow, .cancelQueue, .cancelSignals: return try performCancelAction(action)
+        case .retryTask, .retryWorkflow, .retryByFilter, .retryByIDs: return try performRetryAction(action)
         case .advanceTime:
             guard model.hasTimers else { return false }
             log.append("advance time")
@@ -142,7 +143,7 @@ package final class ModelRun {
         case .failover:
             guard !model.hasTimers else { return false }
             log.append("kill and restart a node")
-            try cluster.restart(Int.random(in: cluster.world.nodes.indices, using: &generator.random))
+            try cluster.restartNode(Int.random(in: cluster.world.nodes.indices, using: &generator.random))
             // Wait out the new owner's fencing delay.
             cluster.world.run(for: .seconds(3))
         case .restore:
@@ -155,7 +156,7 @@ package final class ModelRun {
             // `Limits.parentPollInterval`.
             try cluster.replaceByRestoredBackup(nodes: 1)
 
-            model.loseLeases()
+            model.dropAllLeases()
         }
         return true
     }
@@ -165,27 +166,28 @@ package final class ModelRun {
     private func submitNestedAndCancel() throws {
         let task = generator.drawNestedTask()
         let id = try send("POST", "/api/tasks", task.json())["id"] ?? ""
-        cluster.world.run(for: .microseconds(generator.random.logUniform(1...20_000)))
+        cluster.world.run(for: .microseconds(generator.random.drawLogUniform(in: 1...20_000)))
         try send("DELETE", "/api/tasks/\(id)")
         _ = model.submit(task)
-        model.applyConsequences()
+        model.applyAutomaticTransitions()
         model.cancel(task)
         // A workflow that is submitted late must show up in the comparison.
         cluster.world.run(for: .milliseconds(100))
     }
 
-    private func finish(_ task: ModelTask, succeeding: Bool) throws {
+    private func finishTask(_ task: ModelTask, succeeding: Bool) throws {
         guard let lease = comparison.leases[task.name] else { throw APICluster.Failure("\(task.name) has no lease") }
         if succeeding, task.kind == .adder, let workflow = task.workflow, !workflow.status.isFinal {
             let steps = generator.drawSteps(addedBy: task)
             let body =
-                #"{"added_by": "\#(id(task.name))", "tasks": [\#(steps.map { $0.json() }.joined(separator: ","))]}"#
-            try send("POST", "/api/workflows/\(id(workflow.name))/tasks", body, succeeds: workflow.acceptsSteps)
+                #"{"added_by": "\#(taskID(named: task.name))", "tasks": [\#(steps.map { $0.json() }.joined(separator: ","))]}"#
+            try send(
+                "POST", "/api/workflows/\(taskID(named: workflow.name))/tasks", body, succeeds: workflow.acceptsSteps)
             if workflow.acceptsSteps { workflow.steps += steps }
         }
         log.append("\(succeeding ? "complete" : "fail") \(task.name)")
         let result = "\(1000 + model.nextSequenceNumber())"
-        try cluster.finish(
+        try cluster.reportOutcome(
             lease,
             succeeding
                 ? .completed(Array(result.utf8))
@@ -193,14 +195,16 @@ package final class ModelRun {
         model.finish(task, succeeding ? .completed : .failed, result: succeeding ? result : nil)
     }
 
-    private func cancel(_ action: Action) throws -> Bool {
+    private func performCancelAction(_ action: Action) throws -> Bool {
         switch action {
         case .cancelTask:
             guard let task = pickTask({ !$0.status.isFinal }) else { return false }
-            try send("DELETE", "/api/tasks/\(id(task.name))", succeeds: model.cancel(task), task.name)
+            try send("DELETE", "/api/tasks/\(taskID(named: task.name))", succeeds: model.cancel(task), task.name)
         case .cancelWorkflow:
             guard let workflow = model.roots.randomElement(using: &generator.random) else { return false }
-            try send("DELETE", "/api/workflows/\(id(workflow.name))", succeeds: !workflow.status.isFinal, workflow.name)
+            try send(
+                "DELETE", "/api/workflows/\(taskID(named: workflow.name))", succeeds: !workflow.status.isFinal,
+                workflow.name)
             if !workflow.status.isFinal { workflow.isCancelRequested = true }
         case .cancelQueue:
             try send("DELETE", "/api/tasks?queue=singles")
@@ -212,7 +216,7 @@ package final class ModelRun {
         return true
     }
 
-    private func retry(_ action: Action) throws -> Bool {
+    private func performRetryAction(_ action: Action) throws -> Bool {
         switch action {
         case .retryTask:
             // Exclude steps of a cancelled nested workflow, because after such a retry the workflow may either restart
@@ -222,13 +226,14 @@ package final class ModelRun {
                     && ($0.workflow?.startingTask == nil || $0.workflow?.status != .cancelled)
             }
             guard let task else { return false }
-            try send("POST", "/api/tasks/\(id(task.name))/retry", succeeds: model.retry(task), task.name)
+            try send("POST", "/api/tasks/\(taskID(named: task.name))/retry", succeeds: model.retry(task), task.name)
         case .retryWorkflow:
             guard let workflow = model.roots.filter(\.hasFailure).randomElement(using: &generator.random) else {
                 return false
             }
             try send(
-                "POST", "/api/workflows/\(id(workflow.name))/retry", succeeds: model.retry(workflow), workflow.name)
+                "POST", "/api/workflows/\(taskID(named: workflow.name))/retry", succeeds: model.retry(workflow),
+                workflow.name)
         default:
             guard
                 let queue = pickTask({
@@ -238,7 +243,7 @@ package final class ModelRun {
             let deadLetters = (model.singles + model.roots.flatMap(\.steps)).filter {
                 $0.status == .failed && $0.queue == queue
             }.sorted { $0.endedAt < $1.endedAt }
-            let ids = deadLetters.map { #""\#(id($0.name))""# }.joined(separator: ",")
+            let ids = deadLetters.map { #""\#(taskID(named: $0.name))""# }.joined(separator: ",")
             try send(
                 "POST", "/api/dead-letters/retry",
                 action == .retryByIDs ? #"{"ids": [\#(ids)]}"# : #"{"queue": "\#(queue)"}"#,

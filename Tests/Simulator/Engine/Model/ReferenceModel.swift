@@ -1,5 +1,5 @@
 /// The rules of tasks and workflows as the manual states them, without ledgers, nodes or real time. The model shares no
-/// code with the product. Call `applyConsequences` after each action.
+/// code with the product. Call `applyAutomaticTransitions` after each action.
 final class ReferenceModel {
     /// The tasks that belong to no workflow.
     var singles: [ModelTask] = []
@@ -27,10 +27,10 @@ final class ReferenceModel {
         guard task.status == .waiting, task.delay == .none || task.delay == .elapsed else { return false }
         if task.hasUniqueKey, uniqueKeyTasks.first !== task { return false }
         if let signal = task.signal, signals[signal] == nil { return false }
-        return (task.parents + members(joinedBy: task)).allSatisfy { $0.status == .completed }
+        return (task.parents + groupMembers(joinedBy: task)).allSatisfy { $0.status == .completed }
     }
 
-    private func members(joinedBy task: ModelTask) -> [ModelTask] {
+    private func groupMembers(joinedBy task: ModelTask) -> [ModelTask] {
         task.afterGroup == nil ? [] : task.workflow?.steps.filter { $0.group == task.afterGroup } ?? []
     }
 
@@ -99,7 +99,7 @@ final class ReferenceModel {
         let isStale = { (step: ModelTask?) in stale.contains { $0 === step } }
         for step in workflow.steps
         where step.currentRun.isUndone
-            || (step.parents + members(joinedBy: step) + [step.addedBy]).contains(where: isStale)
+            || (step.parents + groupMembers(joinedBy: step) + [step.addedBy]).contains(where: isStale)
         {
             stale.append(step)
         }
@@ -128,12 +128,12 @@ final class ReferenceModel {
         let timers = tasks.compactMap { task in if case .short(let start) = task.expiry { (start, task) } else { nil } }
         for (_, task) in timers.sorted(by: { $0.0 < $1.0 }) {
             task.expiry = .elapsed
-            applyConsequences()
+            applyAutomaticTransitions()
         }
     }
 
     /// Ends all running attempts, because a cluster restored from a backup has no leases.
-    func loseLeases() {
+    func dropAllLeases() {
         for task in tasks where task.status == .running {
             if task.currentRun.isCancelRequested { finish(task, .cancelled) } else { task.status = .waiting }
         }
@@ -141,16 +141,16 @@ final class ReferenceModel {
 
     // MARK: Consequences
 
-    func applyConsequences() {
-        while tasks.contains(where: advance) || workflows.contains(where: advance) {}
+    func applyAutomaticTransitions() {
+        while tasks.contains(where: applyNextTransition) || workflows.contains(where: applyNextTransition) {}
     }
 
     /// Applies one automatic transition to the task, and returns whether anything changed.
-    private func advance(_ task: ModelTask) -> Bool {
+    private func applyNextTransition(to task: ModelTask) -> Bool {
         guard task.status == .waiting else { return false }
         if task.expiry == .elapsed {
             finish(task, .expired)
-        } else if (task.parents + members(joinedBy: task)).contains(where: \.status.isUnsuccessful) {
+        } else if (task.parents + groupMembers(joinedBy: task)).contains(where: \.status.isUnsuccessful) {
             finish(task, .cancelled)
         } else if !isReady(task) {
             return false
@@ -159,14 +159,14 @@ final class ReferenceModel {
         } else if task.hasResponseWindow, task.expiry == .none {
             task.expiry = .short(nextSequenceNumber())
         } else if case .nested(let count, let hasCompensation) = task.kind {
-            return advance(nested: task, steps: count, hasCompensation: hasCompensation)
+            return applyNextTransition(toNested: task, steps: count, hasCompensation: hasCompensation)
         } else {
             return false
         }
         return true
     }
 
-    private func advance(nested task: ModelTask, steps count: Int, hasCompensation: Bool) -> Bool {
+    private func applyNextTransition(toNested task: ModelTask, steps count: Int, hasCompensation: Bool) -> Bool {
         guard let nested = task.nestedWorkflow else {
             let nested = ModelWorkflow(task.name + ".flow", .stop)
             for number in 0..<count {
@@ -190,7 +190,7 @@ final class ReferenceModel {
         return true
     }
 
-    private func advance(_ workflow: ModelWorkflow) -> Bool {
+    private func applyNextTransition(to workflow: ModelWorkflow) -> Bool {
         guard !workflow.status.isFinal else { return false }
         if workflow.policy == .stop, workflow.hasFailure { workflow.isFailing = true }
         if !workflow.acceptsSteps, let step = workflow.steps.first(where: { $0.status == .waiting }) {

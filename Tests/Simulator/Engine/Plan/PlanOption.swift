@@ -28,9 +28,9 @@ package struct PlanOption: Sendable {
         self.names = names
     }
 
-    func draw(seed: UInt64) -> Int {
+    func drawValue(seed: UInt64) -> Int {
         var random = SeededGenerator(seed: seed, for: Self.seedLabels[name] ?? name)
-        return random.pick(values.map { (value: $0.value, weight: $0.weight) })
+        return random.pickWeighted(values.map { (value: $0.value, weight: $0.weight) })
     }
 
     package func formatValue(_ value: Int) -> String { names.indices.contains(value) ? names[value] : String(value) }
@@ -228,7 +228,7 @@ package struct PlanOptions: Sendable, Hashable {
 
     /// Draws a value from `seed` for every option that is not in `forced`.
     package init(seed: UInt64, forced: [String: Int] = [:]) {
-        values = PlanOption.all.map { forced[$0.name] ?? $0.draw(seed: seed) }
+        values = PlanOption.all.map { forced[$0.name] ?? $0.drawValue(seed: seed) }
     }
 
     subscript(name: String) -> Int {
@@ -253,7 +253,7 @@ extension SeededGenerator {
     }
 
     /// Returns a weighted random choice. At least one weight must be positive.
-    mutating func pick<Value>(_ choices: [(value: Value, weight: Int)]) -> Value {
+    mutating func pickWeighted<Value>(_ choices: [(value: Value, weight: Int)]) -> Value {
         let total = choices.reduce(0) { $0 + $1.weight }
         precondition(total > 0, "at least one weight must be positive")
         var remainder = Int.random(in: 0..<total, using: &self)
@@ -264,10 +264,10 @@ extension SeededGenerator {
         preconditionFailure("the random value exceeds the total weight")
     }
 
-    mutating func chance(_ percent: Int) -> Bool { Int.random(in: 0..<100, using: &self) < percent }
+    mutating func drawBool(percent: Int) -> Bool { Int.random(in: 0..<100, using: &self) < percent }
 
     /// Returns a random number in `range`, such that each doubling of the value is equally likely.
-    mutating func logUniform(_ range: ClosedRange<Int>) -> Int {
+    mutating func drawLogUniform(in range: ClosedRange<Int>) -> Int {
         precondition(range.lowerBound > 0)
         var low = range.lowerBound
         var octaves: [ClosedRange<Int>] = []

@@ -17,12 +17,12 @@ extension SimulationPlan {
         var joined = 0
         var times = (0..<count).map { _ in Int.random(in: 0..<faultMilliseconds, using: &random) }
         // Move a quarter of the faults close to the preceding fault, so that faults often overlap.
-        for index in times.indices.dropFirst() where random.chance(25) {
-            times[index] = min(faultMilliseconds - 1, times[index - 1] + random.logUniform(1...2000))
+        for index in times.indices.dropFirst() where random.drawBool(percent: 25) {
+            times[index] = min(faultMilliseconds - 1, times[index - 1] + random.drawLogUniform(in: 1...2000))
         }
         times.sort()
         for (number, at) in times.enumerated() {
-            let kind = random.pick(choices)
+            let kind = random.pickWeighted(choices)
             if kind == .join {
                 joined += 1
                 if joined > joins { continue }
@@ -38,7 +38,9 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: seed, for: "newcomers of the run")
         for kind in [FaultKind.machineReplacement, .redisFlushWithNewNode, .intruder]
         where (hasRedis || !kind.needsRedis) && nodes > 1 {
-            guard options[kind.rawValue] > 0 || forced[kind.rawValue] == nil && random.chance(25) else { continue }
+            guard options[kind.rawValue] > 0 || forced[kind.rawValue] == nil && random.drawBool(percent: 25) else {
+                continue
+            }
             let at = Int.random(in: 0..<faultMilliseconds, using: &random)
             faults.append(drawFault(kind, 10_000 + faults.count, at, &random))
         }
@@ -53,26 +55,27 @@ extension SimulationPlan {
         let sides = nodes > 1 ? Int.random(in: 1..<(1 << nodes - 1), using: &random) : 0
         let amount =
             switch kind {
-            case .dropping: random.logUniform(20...400)
-            case .delaying: random.logUniform(20...1500)
-            case .duplicating, .reordering: random.logUniform(20...600)
-            case .redisSlow: random.logUniform(20...4000)
-            case .slowDisk: random.logUniform(20...3000)
+            case .dropping: random.drawLogUniform(in: 20...400)
+            case .delaying: random.drawLogUniform(in: 20...1500)
+            case .duplicating, .reordering: random.drawLogUniform(in: 20...600)
+            case .redisSlow: random.drawLogUniform(in: 20...4000)
+            case .slowDisk: random.drawLogUniform(in: 20...3000)
             // The amount is offset by 10,000, which means no change.
             case .clockJump:
-                10_000 + random.logUniform(1...9000) * (random.chance(50) ? 1 : -1)
+                10_000 + random.drawLogUniform(in: 1...9000) * (random.drawBool(percent: 50) ? 1 : -1)
             case .clockDrift: Int.random(in: 0...20_000, using: &random)
-            case .diskError: random.logUniform(1...200)
+            case .diskError: random.drawLogUniform(in: 1...200)
             default: Int.random(in: 0...999, using: &random)
             }
         var fault = Fault(
-            number: number, kind: kind, at: at, length: random.logUniform(kind.durationRange), node: node, other: other,
+            number: number, kind: kind, at: at, length: random.drawLogUniform(in: kind.durationRange), node: node,
+            other: other,
             side: sides, amount: amount)
-        if kind.targetsOneNode, random.chance(40) {
+        if kind.targetsOneNode, random.drawBool(percent: 40) {
             let triggers = Fault.Trigger.allCases.dropFirst()
             fault.trigger = triggers[triggers.startIndex + Int.random(in: 0..<triggers.count, using: &random)]
-            fault.delay = random.chance(30) ? 0 : random.logUniform(1...20_000)
-            fault.targetsFixedNode = random.chance(30)
+            fault.delay = random.drawBool(percent: 30) ? 0 : random.drawLogUniform(in: 1...20_000)
+            fault.targetsFixedNode = random.drawBool(percent: 30)
         }
         return fault
     }
@@ -92,14 +95,16 @@ extension SimulationPlan {
             var operation = drawOperation(.submit, time, &random)
             let size = Int.random(in: 0..<100, using: &random)
             operation.count =
-                size < 60 ? 1 : size < 85 ? random.logUniform(2...10) : size < 96 ? random.logUniform(11...50) : 200
+                size < 60
+                ? 1
+                : size < 85 ? random.drawLogUniform(in: 2...10) : size < 96 ? random.drawLogUniform(in: 11...50) : 200
             operation.count = min(operation.count, max(1, wanted - tasks))
-            operation.style = random.pick(styles)
-            operation.isMixed = random.chance(30)
-            operation.isPrioritized = random.chance(50)
-            if operation.count == 1, random.chance(25) { operation.kind = .submitAndWait }
+            operation.style = random.pickWeighted(styles)
+            operation.isMixed = random.drawBool(percent: 30)
+            operation.isPrioritized = random.drawBool(percent: 50)
+            if operation.count == 1, random.drawBool(percent: 25) { operation.kind = .submitAndWait }
             tasks += operation.count
-            work += Double(operation.count) * Self.meanSeconds(operation.style)
+            work += Double(operation.count) * Self.meanRunSeconds(operation.style)
             operations.append(operation)
         }
         // Each poison task crashes its node several times. With one replica, no other node can count those crashes, so
@@ -115,11 +120,11 @@ extension SimulationPlan {
         }
         let lookups = options["lookups"] * time / 60_000
         let kinds: [(value: Operation.Kind, weight: Int)] = [(.lookup, 10), (.wait, 5), (.cancel, 4), (.status, 1)]
-        for _ in 0..<lookups { operations.append(drawOperation(random.pick(kinds), time, &random)) }
+        for _ in 0..<lookups { operations.append(drawOperation(random.pickWeighted(kinds), time, &random)) }
         work += drawLargeBatches()
         drawChangesAndWorkflows(time)
         drawBulkCancels(time)
-        drawLists(time)
+        drawListOperations(time)
         drawBackups(time)
         drawKeyedSubmissions(time)
         drawSettingsChanges()
@@ -153,7 +158,7 @@ extension SimulationPlan {
             bulkChange.at += faultMilliseconds / 3
             operations.append(bulkChange)
         }
-        return Double(count) * (2 * Self.meanSeconds(.failsPermanently) + Self.meanSeconds(.quick))
+        return Double(count) * (2 * Self.meanRunSeconds(.failsPermanently) + Self.meanRunSeconds(.quick))
     }
 
     /// Adds task changes and workflow submissions. Both use their own random generators, so that they do not change the
@@ -164,7 +169,7 @@ extension SimulationPlan {
             (.change, 8), (.retry, 6), (.diagnosis, 4), (.bulkChange, 1), (.purge, 1),
         ]
         for _ in 0..<options["changes"] * time / 60_000 {
-            operations.append(drawOperation(random.pick(kinds), time, &random))
+            operations.append(drawOperation(random.pickWeighted(kinds), time, &random))
         }
         var others = SeededGenerator(seed: seed, for: "workflows of the run")
         for _ in 0..<options["workflows"] * time / 60_000 {
@@ -180,7 +185,7 @@ extension SimulationPlan {
         }
     }
 
-    private mutating func drawLists(_ time: Int) {
+    private mutating func drawListOperations(_ time: Int) {
         var random = SeededGenerator(seed: seed, for: "lists of the run")
         for _ in 0..<(options["lookups"] * time / 60_000 + 3) / 4 {
             operations.append(drawOperation(.list, time, &random))
@@ -198,7 +203,7 @@ extension SimulationPlan {
         for _ in 0..<options["keyed"] * time / 60_000 {
             var operation = drawOperation(.submitKeyed, time, &random)
             operation.count = 1
-            operation.style = random.pick([(.quick, 8), (.flaky, 2), (.once, 2), (.failing, 1), (.delayed, 1)])
+            operation.style = random.pickWeighted([(.quick, 8), (.flaky, 2), (.once, 2), (.failing, 1), (.delayed, 1)])
             operations.append(operation)
         }
     }
@@ -208,13 +213,13 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: seed, for: "settings of the run")
         let kinds: [(value: Operation.Kind, weight: Int)] = [(.pause, 3), (.set, 2), (.limit, 4)]
         for _ in 0..<options["settings"] * faultMilliseconds / 60_000 {
-            var operation = drawOperation(random.pick(kinds), faultMilliseconds, &random)
+            var operation = drawOperation(random.pickWeighted(kinds), faultMilliseconds, &random)
             operation.queue = Int.random(in: 0..<options["queues"], using: &random)
             operations.append(operation)
-            guard operation.kind == .limit, random.chance(40) else { continue }
+            guard operation.kind == .limit, random.drawBool(percent: 40) else { continue }
             // Add a burst of long tasks, because the normal load rarely reaches the limit.
             var burst = drawOperation(.submit, faultMilliseconds, &random)
-            burst.at = min(faultMilliseconds - 1, operation.at + random.logUniform(300...4000))
+            burst.at = min(faultMilliseconds - 1, operation.at + random.drawLogUniform(in: 300...4000))
             burst.queue = operation.queue
             burst.style = .long
             burst.count = Int.random(in: 4...12, using: &random)
@@ -255,7 +260,7 @@ extension SimulationPlan {
         for fault in faults where fault.kind == .isolateThenRestartOthers {
             for _ in 0..<Int.random(in: 1...4, using: &random) {
                 var operation = drawOperation(.submit, faultMilliseconds, &random)
-                operation.at = min(faultMilliseconds - 1, fault.at + random.logUniform(1...2500))
+                operation.at = min(faultMilliseconds - 1, fault.at + random.drawLogUniform(in: 1...2500))
                 operation.node = fault.node
                 operation.count = 1
                 operations.append(operation)
@@ -284,7 +289,7 @@ extension SimulationPlan {
     }
 
     /// Returns the approximate time for which a task of this style occupies a slot.
-    private static func meanSeconds(_ style: TaskStyle) -> Double {
+    private static func meanRunSeconds(_ style: TaskStyle) -> Double {
         switch style {
         case .long: 4
         case .ignoresCancellation, .hanging: 2
@@ -302,7 +307,7 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: operation.salt)
         let styles = TaskStyle.allCases.map { (value: $0, weight: $0 == .poison ? 0 : options[$0.rawValue]) }
         return (0..<operation.count).map { index in
-            let style = operation.isMixed ? random.pick(styles) : operation.style
+            let style = operation.isMixed ? random.pickWeighted(styles) : operation.style
             var own = random.fork()
             var task = PlannedTask(
                 style, serial: "\(operation.number).\(attempt).\(index)", percent: workPercent,
@@ -310,12 +315,14 @@ extension SimulationPlan {
             if operation.count <= 10, let key = orderingKey(style, of: operation, &own) { task.setOrderingKey(key) }
             task.assignRandomQueue(among: options["queues"], using: &own)
             if let queue = operation.queue { task.spec.queue = PlannedTask.queueName(queue) }
-            if own.chance(options["callbacks"]) { task.addCallbackURL() }
-            if nodes > 1, style != .poison, own.chance(options["rare"]) { task.spec.type = SimulatedHandler.rareType }
+            if own.drawBool(percent: options["callbacks"]) { task.addCallbackURL() }
+            if nodes > 1, style != .poison, own.drawBool(percent: options["rare"]) {
+                task.spec.type = SimulatedHandler.rareType
+            }
             if options["workers"] > 0, style.canRunOnWorker {
                 // Use a separate random generator, so that enabling workers changes nothing else about the tasks.
                 var draw = SeededGenerator(seed: operation.salt &+ UInt64(index), for: "what workers run")
-                if draw.chance(25) { task.spec.type = SimulatedWorkers.taskType }
+                if draw.drawBool(percent: 25) { task.spec.type = SimulatedWorkers.taskType }
             }
             if operation.hasKeys {
                 task.setIdempotencyKey(
@@ -335,7 +342,7 @@ extension SimulationPlan {
             isPrioritized: operation.isPrioritized, hasRedis: hasRedis, using: &random)
         let orderingKey = orderingKey(operation.style, of: operation, &random)
         if let orderingKey { task.setOrderingKey(orderingKey) }
-        if random.chance(options["callbacks"]) { task.addCallbackURL() }
+        if random.drawBool(percent: options["callbacks"]) { task.addCallbackURL() }
         // Keys come in pairs that are equal as Unicode strings but have different bytes.
         let accent = operation.number.isMultiple(of: 2) ? "\u{e9}" : "e\u{301}"
         task.setIdempotencyKey(
@@ -348,7 +355,9 @@ extension SimulationPlan {
     private func orderingKey(
         _ style: TaskStyle, of operation: Operation, _ random: inout SeededGenerator
     ) -> String? {
-        guard [.quick, .flaky, .failing, .once].contains(style), random.chance(options["ordered"]) else { return nil }
+        guard [.quick, .flaky, .failing, .once].contains(style), random.drawBool(percent: options["ordered"]) else {
+            return nil
+        }
         return "order \(operation.salt % 6)"
     }
 }

@@ -64,7 +64,9 @@ struct PlannedTask {
 
     mutating func setOrderingKey(_ key: String) { spec.orderingKey = key }
 
-    mutating func addCallbackURL() { spec.callbackURL = "https://receiver.example/\(Self.serial(of: spec) ?? "")" }
+    mutating func addCallbackURL() {
+        spec.callbackURL = "https://receiver.example/\(Self.serialNumber(of: spec) ?? "")"
+    }
 
     mutating func setIdempotencyKey(_ key: String, body: BodyDigest) {
         spec.idempotency = TaskSpec.Idempotency(key: key, body: body)
@@ -79,20 +81,21 @@ extension PlannedTask {
     static let customerKey = "customer"
     static let customers = 8
 
-    static func customer(of serial: String) -> String {
+    static func customerName(forSerial serial: String) -> String {
         String(serial.utf8.reduce(0) { ($0 * 31 + Int($1)) % 65_521 } % customers)
     }
 
     /// Makes the task depend on some acknowledged tasks. Prefers the newest tasks, which may still be unfinished.
     mutating func addRandomDependencies(on accepted: [TaskID], using random: inout SeededGenerator) {
-        for _ in 0..<(random.chance(60) ? 1 : Int.random(in: 2...5, using: &random)) where !accepted.isEmpty {
-            let back = Int.random(in: 0..<min(accepted.count, random.chance(80) ? 8 : 200), using: &random)
+        for _ in 0..<(random.drawBool(percent: 60) ? 1 : Int.random(in: 2...5, using: &random)) where !accepted.isEmpty
+        {
+            let back = Int.random(in: 0..<min(accepted.count, random.drawBool(percent: 80) ? 8 : 200), using: &random)
             let parent = accepted[accepted.count - 1 - back]
             if !spec.dependencies.parents.contains(parent) { spec.dependencies.parents.append(parent) }
         }
         let count = spec.dependencies.parents.count
         if count == 0 { spec.dependencies = .none }
-        if count > 1, random.chance(30) {
+        if count > 1, random.drawBool(percent: 30) {
             spec.dependencies.needed = UInt16.random(in: 1...UInt16(count), using: &random)
         }
     }
@@ -103,10 +106,10 @@ extension PlannedTask {
     mutating func assignRandomQueue(among queues: Int, using random: inout SeededGenerator) {
         guard queues > 1 else { return }
         spec.queue = Self.queueName(Int.random(in: 0..<queues, using: &random))
-        if random.chance(50) { spec.fairnessKey = "key-\(Int.random(in: 0..<3, using: &random))" }
+        if random.drawBool(percent: 50) { spec.fairnessKey = "key-\(Int.random(in: 0..<3, using: &random))" }
     }
 
-    static func serial(of spec: TaskSpec) -> String? { spec.metadata.first { $0.key == serialKey }?.value }
+    static func serialNumber(of spec: TaskSpec) -> String? { spec.metadata.first { $0.key == serialKey }?.value }
 
     /// Draws a random task of the given style.
     /// - Parameters:
@@ -116,8 +119,8 @@ extension PlannedTask {
         _ style: TaskStyle, serial: String, percent: Int, isPrioritized: Bool, hasRedis: Bool,
         using random: inout SeededGenerator
     ) {
-        var script = HandlerScript(milliseconds: UInt32(random.logUniform(1...200)))
-        script.resultBytes = UInt32(random.chance(5) ? random.logUniform(100...20_000) : 8)
+        var script = HandlerScript(milliseconds: UInt32(random.drawLogUniform(in: 1...200)))
+        script.resultBytes = UInt32(random.drawBool(percent: 5) ? random.drawLogUniform(in: 100...20_000) : 8)
         var spec = TaskSpec(
             type: SimulatedHandler.taskType,
             priority: Priority(isPrioritized ? Int.random(in: 1...10, using: &random) : 5) ?? .normal,
@@ -126,7 +129,7 @@ extension PlannedTask {
             resultTTL: 86_400_000,
             metadata: [
                 TaskSpec.Label(key: Self.serialKey, value: serial),
-                TaskSpec.Label(key: Self.customerKey, value: Self.customer(of: serial)),
+                TaskSpec.Label(key: Self.customerKey, value: Self.customerName(forSerial: serial)),
             ])
         if style != .quick { spec.submittedBy = serial }
         switch style {
@@ -136,31 +139,31 @@ extension PlannedTask {
             script.outcome = .fails
             spec.retry.maxRetries = UInt16.random(in: 0...3, using: &random)
         case .failsPermanently: script.outcome = .failsPermanently
-        case .long: script.milliseconds = UInt32(random.logUniform(1000...15_000))
+        case .long: script.milliseconds = UInt32(random.drawLogUniform(in: 1000...15_000))
         case .once:
             spec.delivery = .atMostOnce
-            if random.chance(50) { script.milliseconds = UInt32(random.logUniform(100...4000)) }
-            if random.chance(20) { script.outcome = .fails }
-        case .delayed: spec.delay = UInt64(random.logUniform(10...60_000))
+            if random.drawBool(percent: 50) { script.milliseconds = UInt32(random.drawLogUniform(in: 100...4000)) }
+            if random.drawBool(percent: 20) { script.outcome = .fails }
+        case .delayed: spec.delay = UInt64(random.drawLogUniform(in: 10...60_000))
         case .expiring:
-            spec.expiry = UInt64(random.logUniform(5...20_000))
-            if random.chance(30) { spec.delay = UInt64(random.logUniform(5...20_000)) }
+            spec.expiry = UInt64(random.drawLogUniform(in: 5...20_000))
+            if random.drawBool(percent: 30) { spec.delay = UInt64(random.drawLogUniform(in: 5...20_000)) }
         case .hanging:
             script.outcome = .hangs
-            spec.timeout = UInt32(random.logUniform(200...3000))
+            spec.timeout = UInt32(random.drawLogUniform(in: 200...3000))
             spec.retry.maxRetries = UInt16.random(in: 0...1, using: &random)
         case .ignoresCancellation:
             script.outcome = .ignoresCancellation
-            script.milliseconds = UInt32(random.logUniform(1000...8000))
-            spec.timeout = UInt32(random.logUniform(200...3000))
+            script.milliseconds = UInt32(random.drawLogUniform(in: 1000...8000))
+            spec.timeout = UInt32(random.drawLogUniform(in: 200...3000))
             spec.retry.maxRetries = UInt16.random(in: 0...1, using: &random)
         case .poison: script.milliseconds = 20_000
         case .dependent:
             // The dependencies are chosen when the task is submitted.
-            spec.dependencies.onFailure = random.pick([(value: .fail, weight: 1), (.run, 2), (.cancel, 1)])
-            if random.chance(20) { spec.delay = UInt64(random.logUniform(10...10_000)) }
-            if random.chance(10) { spec.expiry = spec.delay + UInt64(random.logUniform(5...20_000)) }
-            if random.chance(10) { script.outcome = .failsPermanently }
+            spec.dependencies.onFailure = random.pickWeighted([(value: .fail, weight: 1), (.run, 2), (.cancel, 1)])
+            if random.drawBool(percent: 20) { spec.delay = UInt64(random.drawLogUniform(in: 10...10_000)) }
+            if random.drawBool(percent: 10) { spec.expiry = spec.delay + UInt64(random.drawLogUniform(in: 5...20_000)) }
+            if random.drawBool(percent: 10) { script.outcome = .failsPermanently }
         }
         if style != .poison { script.milliseconds = max(1, script.milliseconds * UInt32(percent) / 100) }
         spec.payload = script.payload

@@ -155,16 +155,16 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    private func runAfterCurrentEvent(_ action: @escaping @Sendable () -> Void) { world.after(.zero, action) }
+    private func runAfterCurrentEvent(_ action: @escaping @Sendable () -> Void) { world.schedule(after: .zero, action) }
 
     /// Identifies a started task from its ledger record if no client has received its ID. If the task is a poison task,
     /// schedules the crash of its node.
     private func trackStartedTask(_ run: Observations.HandlerRun) {
-        if submissions[run.task] == nil, let (record, _, _) = checkers.inspector.record(of: run.task) {
+        if submissions[run.task] == nil, let (record, _, _) = checkers.inspector.findTaskRecord(of: run.task) {
             recordViolation(
                 submissions.checkLedgerTask(run.task, record.spec, at: world.now) { [checkers, submissions] other in
                     checkers.inspector.isKeyExempt(
-                        other, since: submissions[other]?.sentAt ?? submissions.schedules.knownSince(other))
+                        other, since: submissions[other]?.sentAt ?? submissions.schedules.firstSeenTime(of: other))
                 })
             if let firing = record.spec.firing { checkers.runs.checkScheduleOverlap(run, firing) }
         }
@@ -174,7 +174,7 @@ package final class SimulationRun: @unchecked Sendable {
         if crashCount > Int(Limits.poisonInterruptions) + 2 {
             recordViolation(Violation(.endlessPoison, "\(run.task) has crashed \(crashCount) nodes", at: world.now))
         }
-        world.after(injector.poisonDelay(of: run.task)) { [self] in
+        world.schedule(after: injector.poisonTaskCrashDelay(of: run.task)) { [self] in
             if world.observations.runs.contains(where: { $0.task == run.task && $0.token == run.token && $0.end == nil }
             ) {
                 injector.crashByPoisonTask(run.node)
@@ -186,7 +186,7 @@ package final class SimulationRun: @unchecked Sendable {
 
     private func formCluster() {
         for node in world.nodes {
-            world.after(.milliseconds(Int64(node.index) * 37)) { node.start() }
+            world.schedule(after: .milliseconds(Int64(node.index) * 37)) { node.start() }
         }
         repeatEvery(Self.inspectionInterval) { [self] in
             recordViolation(checkers.inspector.inspectAllNodes())
@@ -231,7 +231,7 @@ package final class SimulationRun: @unchecked Sendable {
 
     /// Updates `hasCompleteView` every 200 ms until the cluster has formed.
     private func pollUntilFormed() {
-        world.after(.milliseconds(200)) { [self] in
+        world.schedule(after: .milliseconds(200)) { [self] in
             guard violation == nil else { return }
             hasCompleteView = groundTruth.view?.members.count ?? 0 >= plan.nodes && finalChecker.viewDisagreement == nil
             if !hasCompleteView { pollUntilFormed() }
@@ -266,7 +266,7 @@ package final class SimulationRun: @unchecked Sendable {
         }
         repeatEvery(.seconds(10)) { [self] in clusterOperator.recoverLostQuorum(healedAt: healedAt) }
         if plan.options["scenarios"] > 0 {
-            world.after(.milliseconds(Int64(plan.healedMilliseconds) / 3)) { [self] in
+            world.schedule(after: .milliseconds(Int64(plan.healedMilliseconds) / 3)) { [self] in
                 repeatEvery(.seconds(3)) { [self] in scenarioClients?.finishWaitingTasks() }
             }
         }
@@ -307,7 +307,7 @@ package final class SimulationRun: @unchecked Sendable {
             groundTruth.damagedLedgers.isEmpty,
             let node = world.nodes.first(where: \.isUp), let time = submissions.ids.first?.createdAt
         else { return }
-        node.call {
+        node.callService {
             await TaskArchiveChecker(querying: $0, around: time)
         } _: { [self] in
             archiveChecker = $0
@@ -328,10 +328,10 @@ package final class SimulationRun: @unchecked Sendable {
     /// Schedules `ScheduleChecker` for a part of the healed phase, and deletes all schedules afterwards.
     private func scheduleFiringCheck() {
         guard plan.options["schedules"] > 0 else { return }
-        world.after(.milliseconds(Int64(plan.healedMilliseconds) * 28 / 100)) { [self] in
+        world.schedule(after: .milliseconds(Int64(plan.healedMilliseconds) * 28 / 100)) { [self] in
             checkers.schedules.beginObservation(isHealthy: healthyAt != nil && finalChecker.viewDisagreement == nil)
         }
-        world.after(.milliseconds(Int64(plan.healedMilliseconds) * 49 / 100)) { [self] in
+        world.schedule(after: .milliseconds(Int64(plan.healedMilliseconds) * 49 / 100)) { [self] in
             recordViolation(checkers.inspector.inspectAllNodes())
             recordViolation(checkers.schedules.endObservation())
             clients?.deleteAllSchedules()
@@ -374,7 +374,7 @@ package final class SimulationRun: @unchecked Sendable {
     }
 
     private func repeatEvery(_ interval: Duration, _ action: @escaping @Sendable () -> Void) {
-        world.after(interval) { [self] in
+        world.schedule(after: interval) { [self] in
             action()
             if violation == nil { repeatEvery(interval, action) }
         }

@@ -14,7 +14,7 @@ extension Clients {
     private func fetchBackupPage(after cursor: String?, at node: Int, _ checker: ExportChecker) {
         guard world.now - checker.began < Self.backupTimeout else { return }
         guard isReachable(node) else { return retryBackupPage(after: cursor, failedAt: node, checker) }
-        call("a backup page request", at: node) { service -> BackupPage? in
+        callService("a backup page request", at: node) { service -> BackupPage? in
             // Dropped: after any error, the client tries the next node.
             try? await service.backups.exportBackup(after: cursor, onlySettings: false)
         } _: { [self] response in
@@ -32,7 +32,7 @@ extension Clients {
         guard !plan.allowsDataLoss, groundTruth.damagedLedgers.isEmpty, groundTruth.exemptLedgers.isEmpty,
             groundTruth.machines.allSatisfy(\.damagedLedgers.isEmpty)
         else { return }
-        call("a restore", at: node) { service -> Bool in
+        callService("a restore", at: node) { service -> Bool in
             var options = RestoreOptions()
             options.keepsSettings = true
             // Dropped: an interrupted restore must be harmless too.
@@ -42,7 +42,7 @@ extension Clients {
     }
 
     private func retryBackupPage(after cursor: String?, failedAt node: Int, _ checker: ExportChecker) {
-        world.after(Self.retryDelay) { [self] in
+        world.schedule(after: Self.retryDelay) { [self] in
             fetchBackupPage(after: cursor, at: (node + 1) % world.nodes.count, checker)
         }
     }

@@ -12,9 +12,10 @@ extension Clients {
         case .change:
             // The newest tasks are the most likely to be still waiting.
             let id = pickRecentTask(submissions.ids, newest: 20, &draw)
-            let priority = draw.chance(70) ? Priority(Int.random(in: 1...10, using: &draw)) : nil
+            let priority = draw.drawBool(percent: 70) ? Priority(Int.random(in: 1...10, using: &draw)) : nil
             let delay: UInt64? =
-                draw.chance(30) ? 0 : draw.chance(70) ? UInt64(draw.logUniform(10...10_000)) : nil
+                draw.drawBool(percent: 30)
+                ? 0 : draw.drawBool(percent: 70) ? UInt64(draw.drawLogUniform(in: 10...10_000)) : nil
             requestChange(.change(priority: priority ?? (delay == nil ? .high : nil), delay: delay), id, operation.node)
         case .retry:
             guard let id = pickDeadLetter(&draw) else { return }
@@ -44,8 +45,8 @@ extension Clients {
         counters.taskChanges += 1
         submissions.recordChangeRequest(change, for: id, at: world.now)
         let requestedAt = world.now
-        call("a change of \(id)", at: node) {
-            await $0.result { try await $0.tasks.applyChange(change, to: id) }
+        callService("a change of \(id)", at: node) {
+            await $0.captureResult { try await $0.tasks.applyChange(change, to: id) }
         } _: { [self] response in
             guard let response else { return }
             if case .success(.applied) = response { counters.taskChangesDone += 1 }
@@ -59,13 +60,13 @@ extension Clients {
         var draw = SeededGenerator(seed: operation.salt)
         let node = operation.node
         let queue: String? =
-            plan.options["queues"] > 1 && draw.chance(70)
+            plan.options["queues"] > 1 && draw.drawBool(percent: 70)
             ? PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &draw)) : nil
-        let bulkChange = DeadLetterChange(isPurge: draw.chance(40), queue: queue, error: "scripted")
+        let bulkChange = DeadLetterChange(isPurge: draw.drawBool(percent: 40), queue: queue, error: "scripted")
         counters.taskChanges += 1
         submissions.recordBulkChangeRequest(bulkChange, at: world.now)
         let requestedAt = world.now
-        call("a bulk change", at: node) {
+        callService("a bulk change", at: node) {
             await $0.deadLetters.changeDeadLetters(bulkChange)
         } _: { [self] response in
             guard let response else { return }
@@ -79,7 +80,7 @@ extension Clients {
         let customer = String(Int.random(in: 0..<PlannedTask.customers, using: &draw))
         var query = TaskQuery()
         query.labels = [TaskSpec.Label(key: PlannedTask.customerKey, value: customer)]
-        query.scanLimit = draw.chance(50) ? Int.random(in: 1...50, using: &draw) : nil
+        query.scanLimit = draw.drawBool(percent: 50) ? Int.random(in: 1...50, using: &draw) : nil
         cancelCustomerTasks(customer, query, at: operation.node)
     }
 
@@ -89,7 +90,7 @@ extension Clients {
         counters.taskChanges += 1
         submissions.recordCancelRequest(allOf: customer, at: world.now)
         let requestedAt = world.now
-        call("a bulk cancellation", at: node) {
+        callService("a bulk cancellation", at: node) {
             await $0.tasks.cancelAll(query, isDryRun: false)
         } _: { [self] response in
             guard let response else { return }
@@ -102,7 +103,7 @@ extension Clients {
             }
             var rest = query
             rest.before = next
-            world.after(.milliseconds(1)) { [self, rest] in cancelCustomerTasks(customer, rest, at: node) }
+            world.schedule(after: .milliseconds(1)) { [self, rest] in cancelCustomerTasks(customer, rest, at: node) }
         }
     }
 
@@ -114,7 +115,7 @@ extension Clients {
         query.labels = [TaskSpec.Label(key: PlannedTask.customerKey, value: customer)]
         query.limit = Limits.pageTasks
         let requestedAt = world.now
-        call("a task listing", at: operation.node) { [query] in
+        callService("a task listing", at: operation.node) { [query] in
             await $0.tasks.tasks(matching: query)
         } _: { [self] response in
             guard let response else { return }
@@ -125,8 +126,8 @@ extension Clients {
 
     private func requestDiagnosis(of id: TaskID, at node: Int) {
         let requestedAt = world.now
-        call("a diagnosis of \(id)", at: node) {
-            await $0.result { try await $0.tasks.diagnosis(of: id) }
+        callService("a diagnosis of \(id)", at: node) {
+            await $0.captureResult { try await $0.tasks.diagnosis(of: id) }
         } _: { [self] response in
             if let response { report(.diagnosis(id, response, by: node, requestedAt: requestedAt)) }
         }
@@ -139,15 +140,15 @@ extension Clients {
         var draw = SeededGenerator(seed: operation.salt)
         let id = pickRecentTask(submissions.ids, newest: 100, &draw)
         guard let sent = submissions[id]?.sentAt else { return }
-        let offsetMilliseconds = draw.logUniform(1...60_000)
+        let offsetMilliseconds = draw.drawLogUniform(in: 1...60_000)
         let at =
-            draw.chance(50)
+            draw.drawBool(percent: 50)
             ? min(world.now, sent + .milliseconds(Int64(offsetMilliseconds) - 100))
             : world.now - .milliseconds(Int64(offsetMilliseconds))
         let requestedAt = world.now
         counters.earlierStateQueries += 1
-        call("an earlier-state query for \(id)", at: operation.node) {
-            await $0.result { try await $0.tasks.task(id, at: VirtualClock.trueTimestamp(at)) }
+        callService("an earlier-state query for \(id)", at: operation.node) {
+            await $0.captureResult { try await $0.tasks.task(id, at: VirtualClock.trueTimestamp(at)) }
         } _: { [self] response in
             if let response {
                 report(.earlierState(id, at: at, response, by: operation.node, requestedAt: requestedAt))

@@ -7,11 +7,11 @@ extension Clients {
     /// Makes some steps add child steps. Some of these steps then fail, and add the same children again on the retry.
     func makeStepsAddChildren(_ draft: inout WorkflowDraft, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "how a workflow grows")
-        guard draw.chance(plan.options["dynamic-workflows"]) else { return }
-        for index in draft.steps.indices where draw.chance(50) {
+        guard draw.drawBool(percent: plan.options["dynamic-workflows"]) else { return }
+        for index in draft.steps.indices where draw.drawBool(percent: 50) {
             guard var script = HandlerScript(draft.steps[index].spec.payload) else { continue }
             script.children = UInt32.random(in: 1...3, using: &draw)
-            script.failures = draw.chance(40) ? 1 : script.failures
+            script.failures = draw.drawBool(percent: 40) ? 1 : script.failures
             draft.steps[index].spec.payload = script.payload
         }
     }
@@ -20,17 +20,17 @@ extension Clients {
     /// definitely rejected.
     func scheduleWorkflowExtension(_ id: TaskID, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "what clients add to a workflow")
-        guard draw.chance(plan.options["dynamic-workflows"]), draw.chance(50) else { return }
+        guard draw.drawBool(percent: plan.options["dynamic-workflows"]), draw.drawBool(percent: 50) else { return }
         let steps = (0..<Int.random(in: 1...3, using: &draw)).map { index in
-            let length = max(1, UInt32(draw.logUniform(1...500)) * UInt32(plan.workPercent) / 100)
+            let length = max(1, UInt32(draw.drawLogUniform(in: 1...500)) * UInt32(plan.workPercent) / 100)
             let spec = TaskSpec(
                 type: SimulatedHandler.taskType, payload: HandlerScript(milliseconds: length).payload,
                 retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
             return WorkflowDraft.Step(ref: "more-\(index)", spec: spec, parents: index > 0 ? [index - 1] : [])
         }
         let node = Int.random(in: world.nodes.indices, using: &draw)
-        submissions.workflows.recordAdditionRequest(steps.map(\.ref), to: id)
-        world.after(.milliseconds(Int64(draw.logUniform(1...3000)))) { [self] in
+        submissions.workflows.recordAddStepsRequest(steps.map(\.ref), to: id)
+        world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 1...3000)))) { [self] in
             extendWorkflow(id, WorkflowDraft(steps: steps), at: node, attempt: 0)
         }
     }
@@ -39,18 +39,20 @@ extension Clients {
         let node = node % world.nodes.count
         guard attempt < Self.maxAttempts else { return }
         let retry: @Sendable () -> Void = { [self] in
-            world.after(Self.retryDelay) { [self] in extendWorkflow(id, more, at: node + 1, attempt: attempt + 1) }
+            world.schedule(after: Self.retryDelay) { [self] in
+                extendWorkflow(id, more, at: node + 1, attempt: attempt + 1)
+            }
         }
         guard isReachable(node) else { return retry() }
-        call("an extension of the workflow \(id)", at: node) {
-            await $0.result { try await $0.workflows.extendWorkflow(id, with: more) }
+        callService("an extension of the workflow \(id)", at: node) {
+            await $0.captureResult { try await $0.workflows.extendWorkflow(id, with: more) }
         } _: { [self] outcome in
             switch outcome {
             case .success(.accepted(let ids)):
                 eventLog.record(world.now, "node \(node) adds \(ids) to the workflow \(id)")
                 let addition = Observations.Addition(
                     workflow: id, refs: more.steps.map(\.ref), ids: ids, task: id)
-                submissions.workflows.recordAddition(addition)
+                submissions.workflows.recordAddedSteps(addition)
                 report(.added(addition))
             // The steps already exist, or the workflow has finished or is full.
             case .success(.refConflict), .success(.closed), .success(.tooLarge): break

@@ -8,16 +8,20 @@ extension Clients {
     func submitWithIdempotencyKey(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "what is sent under a key")
         sendKeyedSubmission(operation, at: operation.node, attempt: 0)
-        if draw.chance(40) {
+        if draw.drawBool(percent: 40) {
             let other = Int.random(in: 0..<world.nodes.count, using: &draw)
-            world.after(.milliseconds(Int64(draw.chance(50) ? 0 : draw.logUniform(1...500)))) { [self] in
+            world.schedule(
+                after: .milliseconds(Int64(draw.drawBool(percent: 50) ? 0 : draw.drawLogUniform(in: 1...500)))
+            ) { [self] in
                 sendKeyedSubmission(operation, at: other, attempt: 0)
             }
         }
-        if draw.chance(40) {
-            let (node, later) = (Int.random(in: 0..<world.nodes.count, using: &draw), draw.logUniform(200...60_000))
-            let isConflicting = draw.chance(40)
-            world.after(.milliseconds(Int64(later))) { [self] in
+        if draw.drawBool(percent: 40) {
+            let (node, later) = (
+                Int.random(in: 0..<world.nodes.count, using: &draw), draw.drawLogUniform(in: 200...60_000)
+            )
+            let isConflicting = draw.drawBool(percent: 40)
+            world.schedule(after: .milliseconds(Int64(later))) { [self] in
                 if isConflicting {
                     submitConflictingRequest(operation, at: node)
                 } else {
@@ -31,15 +35,16 @@ extension Clients {
         guard attempt < Self.maxAttempts else { return }
         let node = node % world.nodes.count
         let retry: @Sendable () -> Void = { [self] in
-            world.after(Self.retryDelay) { [self] in sendKeyedSubmission(operation, at: node + 1, attempt: attempt + 1)
+            world.schedule(after: Self.retryDelay) { [self] in
+                sendKeyedSubmission(operation, at: node + 1, attempt: attempt + 1)
             }
         }
         guard isReachable(node) else { return retry() }
         let task = plan.keyedTask(of: operation)
-        guard let serial = PlannedTask.serial(of: task.spec) else { return }
+        guard let serial = PlannedTask.serialNumber(of: task.spec) else { return }
         submissions.recordSent(serial, task, at: world.now)
         counters.submissions += 1
-        call("a submission with an idempotency key", at: node) {
+        callService("a submission with an idempotency key", at: node) {
             await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
             if let id = outcomes?.first?.boundTask, !hasSameKey(id, as: task) {
@@ -52,14 +57,14 @@ extension Clients {
                     world.now,
                     "node \(node): \(accepted.owner) accepts \(accepted.id) with an idempotency key (\(serial))"
                         + (accepted.isRepeated ? ", repeated" : ""))
-                if let first = submissions.id(of: serial), submissions[first]?.acceptedAt != nil {
+                if let first = submissions.taskID(forSerial: serial), submissions[first]?.acceptedAt != nil {
                     report(.repeated(first: first, accepted.id, by: node))
                 } else {
                     submissions.recordResponse(serial, .accepted(accepted.id), at: world.now)
                     if !accepted.isRepeated { report(.accepted([accepted], by: node)) }
                 }
             case .rejected(.keyConflict(let id)):
-                report(.repeated(first: submissions.id(of: serial) ?? id, id, by: node))
+                report(.repeated(first: submissions.taskID(forSerial: serial) ?? id, id, by: node))
             case .rejected(let rejection):
                 if case .keysFull(let home, _) = rejection { report(.keysFull(home)) }
                 counters.rejected += 1
@@ -82,13 +87,13 @@ extension Clients {
 
     /// Submits a different request under the key of an accepted task, which the cluster must reject.
     private func submitConflictingRequest(_ operation: Operation, at node: Int) {
-        guard isReachable(node), let serial = PlannedTask.serial(of: plan.keyedTask(of: operation).spec),
-            let first = submissions.id(of: serial), submissions[first]?.acceptedAt != nil
+        guard isReachable(node), let serial = PlannedTask.serialNumber(of: plan.keyedTask(of: operation).spec),
+            let first = submissions.taskID(forSerial: serial), submissions[first]?.acceptedAt != nil
         else { return }
         let task = plan.keyedTask(of: operation, isConflicting: true)
-        guard let other = PlannedTask.serial(of: task.spec) else { return }
+        guard let other = PlannedTask.serialNumber(of: task.spec) else { return }
         submissions.recordSent(other, task, at: world.now)
-        call("a conflicting use of an idempotency key", at: node) {
+        callService("a conflicting use of an idempotency key", at: node) {
             await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
             guard case .accepted(let accepted)? = outcomes?.first else { return }

@@ -11,11 +11,11 @@ extension Clients {
         guard isReachable(operation.node), plan.options["schedules"] > 0 else { return }
         var draw = SeededGenerator(seed: operation.salt)
         let name = Self.scheduleName(Int.random(in: 0..<plan.options["schedules"], using: &draw))
-        if draw.chance(12) { return deleteSchedule(name, at: operation.node, retriesUntilDone: false) }
+        if draw.drawBool(percent: 12) { return deleteSchedule(name, at: operation.node, retriesUntilDone: false) }
         let draft = makeScheduleDraft(name, &draw)
         submissions.schedules.recordRequest(name)
         counters.schedules += 1
-        call("a schedule change", at: operation.node) {
+        callService("a schedule change", at: operation.node) {
             await $0.schedules.setSchedule(draft)
         } _: { [self] outcome in
             switch outcome {
@@ -30,11 +30,11 @@ extension Clients {
                 break
             }
         }
-        guard draw.chance(40) else { return }
+        guard draw.drawBool(percent: 40) else { return }
         let node = Int.random(in: world.nodes.indices, using: &draw)
-        world.after(.milliseconds(Int64(draw.logUniform(100...20_000)))) { [self] in
+        world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 100...20_000)))) { [self] in
             guard isReachable(node) else { return }
-            call("a schedule listing", at: node) {
+            callService("a schedule listing", at: node) {
                 await $0.schedules.schedules(named: name).count
             } _: { _ in
             }
@@ -51,12 +51,12 @@ extension Clients {
     private func deleteSchedule(_ name: String, at node: Int, retriesUntilDone: Bool) {
         let retry: @Sendable () -> Void = { [self] in
             guard retriesUntilDone else { return }
-            world.after(Self.retryDelay) { [self] in
+            world.schedule(after: Self.retryDelay) { [self] in
                 deleteSchedule(name, at: (node + 1) % world.nodes.count, retriesUntilDone: true)
             }
         }
         guard isReachable(node) else { return retry() }
-        call("a schedule deletion", at: node) {
+        callService("a schedule deletion", at: node) {
             await $0.settings.changeSettings(.deleteSchedule(name))
         } _: { [self] outcome in
             switch outcome {
@@ -69,28 +69,30 @@ extension Clients {
     }
 
     private func makeScheduleDraft(_ name: String, _ draw: inout SeededGenerator) -> ScheduleDraft {
-        let overlap = draw.pick([(value: OverlapPolicy.skip, weight: 2), (.queue, 2), (.replace, 1)])
+        let overlap = draw.pickWeighted([(value: OverlapPolicy.skip, weight: 2), (.queue, 2), (.replace, 1)])
         // With the `queue` policy, a task must be shorter than the schedule's interval, or the backlog grows forever.
         let longest = overlap == .queue ? 300 : 4000
-        let length = max(1, UInt32(draw.logUniform(2...longest)) * UInt32(plan.workPercent) / 100)
+        let length = max(1, UInt32(draw.drawLogUniform(in: 2...longest)) * UInt32(plan.workPercent) / 100)
         var task = TaskSpec(
             type: SimulatedHandler.taskType,
-            payload: HandlerScript(milliseconds: length, failures: draw.chance(10) ? 1 : 0).payload,
+            payload: HandlerScript(milliseconds: length, failures: draw.drawBool(percent: 10) ? 1 : 0).payload,
             retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
         if plan.options["queues"] > 1 {
             task.queue = PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &draw))
         }
         let timing: ScheduleSettings.Timing =
-            draw.chance(50)
-            ? .interval(UInt64(draw.logUniform(1000...20_000)))
+            draw.drawBool(percent: 50)
+            ? .interval(UInt64(draw.drawLogUniform(in: 1000...20_000)))
             : .cron(
-                draw.pick([
+                draw.pickWeighted([
                     (value: "* * * * * *", weight: 1), ("*/2 * * * * *", 1), ("*/5 * * * * *", 1),
                     ("0,7,31 * * * * *", 1),
                 ]), timeZone: "UTC")
         return ScheduleDraft(
-            name: name, timing: timing, jitter: draw.chance(30) ? UInt32(draw.logUniform(100...3000)) : 0,
-            overlap: overlap, catchUp: draw.pick([(value: CatchUpPolicy.none, weight: 1), (.one, 1), (.all, 2)]),
-            isPaused: draw.chance(8), task: task, inherited: draw.chance(30) ? [.timeout] : [])
+            name: name, timing: timing,
+            jitter: draw.drawBool(percent: 30) ? UInt32(draw.drawLogUniform(in: 100...3000)) : 0,
+            overlap: overlap,
+            catchUp: draw.pickWeighted([(value: CatchUpPolicy.none, weight: 1), (.one, 1), (.all, 2)]),
+            isPaused: draw.drawBool(percent: 8), task: task, inherited: draw.drawBool(percent: 30) ? [.timeout] : [])
     }
 }

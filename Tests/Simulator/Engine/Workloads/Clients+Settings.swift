@@ -10,30 +10,32 @@ extension Clients {
         let queue = PlannedTask.queueName(operation.queue ?? 0)
         switch operation.kind {
         case .pause:
-            let end = Duration.milliseconds(Int64(draw.logUniform(200...20_000)))
+            let end = Duration.milliseconds(Int64(draw.drawLogUniform(in: 200...20_000)))
             changeQueueTemporarily(
                 queue, .isPaused(true), revertingTo: .isPaused(false), after: end, at: operation.node)
-        case .limit where draw.chance(30): limitTypeTemporarily(&draw, at: operation.node)
+        case .limit where draw.drawBool(percent: 30): limitTypeTemporarily(&draw, at: operation.node)
         case .limit:
-            let isRate = draw.chance(50)
+            let isRate = draw.drawBool(percent: 50)
             let field: QueueField =
                 isRate
-                ? .rate(UInt32(draw.logUniform(10_000...1_000_000))) : .concurrency(UInt32(draw.logUniform(1...5)))
-            let end = Duration.milliseconds(Int64(draw.logUniform(2000...60_000)))
+                ? .rate(UInt32(draw.drawLogUniform(in: 10_000...1_000_000)))
+                : .concurrency(UInt32(draw.drawLogUniform(in: 1...5)))
+            let end = Duration.milliseconds(Int64(draw.drawLogUniform(in: 2000...60_000)))
             changeQueueTemporarily(
                 queue, field, revertingTo: isRate ? .rate(nil) : .concurrency(nil), after: end, at: operation.node)
         case _ where operation.salt % 4 == 0: addAndRevokeToken(operation)
         default:
             let field: QueueField =
                 switch Int.random(in: 0..<5, using: &draw) {
-                case 0: .weight(draw.chance(30) ? nil : UInt16(draw.logUniform(1...20)))
+                case 0: .weight(draw.drawBool(percent: 30) ? nil : UInt16(draw.drawLogUniform(in: 1...20)))
                 // A size limit causes some rejections, but must not lose tasks.
-                case 1: .maxLength(draw.chance(60) ? nil : UInt32(draw.logUniform(20...500)))
-                case 2: .maxBytes(draw.chance(60) ? nil : UInt64(draw.logUniform(10_000...1_000_000)))
-                case 3: .timeout(draw.chance(50) ? nil : 5000)
-                default: .maxRetries(draw.chance(50) ? nil : 1)
+                case 1: .maxLength(draw.drawBool(percent: 60) ? nil : UInt32(draw.drawLogUniform(in: 20...500)))
+                case 2:
+                    .maxBytes(draw.drawBool(percent: 60) ? nil : UInt64(draw.drawLogUniform(in: 10_000...1_000_000)))
+                case 3: .timeout(draw.drawBool(percent: 50) ? nil : 5000)
+                default: .maxRetries(draw.drawBool(percent: 50) ? nil : 1)
                 }
-            changeQueue(queue, field, at: operation.node) {}
+            changeQueueSetting(queue, field, at: operation.node) {}
         }
     }
 
@@ -46,11 +48,11 @@ extension Clients {
             name: "t\(operation.salt)", digest: digest, scopes: .read, createdAt: Timestamp(milliseconds: 0))
         guard isReachable(node) else { return }
         counters.settings += 1
-        call("an API token creation", at: node) {
+        callService("an API token creation", at: node) {
             await $0.settings.changeSettings(.addToken(token))
         } _: { [self] outcome in
             guard case .applied? = outcome, isReachable(next) else { return }
-            call("an API token revocation", at: next) {
+            callService("an API token revocation", at: next) {
                 await $0.settings.changeSettings(.revokeToken(token.name))
             } _: { [self] outcome in
                 guard case .applied? = outcome else { return }
@@ -64,18 +66,18 @@ extension Clients {
     private func limitTypeTemporarily(_ draw: inout SeededGenerator, at node: Int) {
         let types = [SimulatedHandler.taskType, SimulatedHandler.rareType, SimulatedWorkers.taskType]
         let type = types[Int.random(in: types.indices, using: &draw)]
-        let isBreaker = draw.chance(50)
+        let isBreaker = draw.drawBool(percent: 50)
         let breaker = TypeSettings.Breaker(
-            failures: UInt32(draw.logUniform(1...5)), cooldown: UInt32(draw.logUniform(100...5000)))
-        let field: TypeField = isBreaker ? .breaker(breaker) : .concurrency(UInt32(draw.logUniform(1...5)))
-        let end = Duration.milliseconds(Int64(draw.logUniform(2000...60_000)))
+            failures: UInt32(draw.drawLogUniform(in: 1...5)), cooldown: UInt32(draw.drawLogUniform(in: 100...5000)))
+        let field: TypeField = isBreaker ? .breaker(breaker) : .concurrency(UInt32(draw.drawLogUniform(in: 1...5)))
+        let end = Duration.milliseconds(Int64(draw.drawLogUniform(in: 2000...60_000)))
         guard isReachable(node) else { return }
         counters.settings += 1
-        call("a settings change", at: node) {
+        callService("a settings change", at: node) {
             await $0.settings.changeSettings(.type(type, [field]))
         } _: { [self] outcome in
             if case .applied? = outcome { counters.settingsDone += 1 }
-            world.after(end) { [self] in
+            world.schedule(after: end) { [self] in
                 revertTypeSetting(type, isBreaker ? .breaker(nil) : .concurrency(nil), at: node)
             }
         }
@@ -85,10 +87,10 @@ extension Clients {
     private func revertTypeSetting(_ type: String, _ field: TypeField, at node: Int) {
         let next = (node + 1) % world.nodes.count
         let retry: @Sendable () -> Void = { [self] in
-            world.after(Self.retryDelay) { [self] in revertTypeSetting(type, field, at: next) }
+            world.schedule(after: Self.retryDelay) { [self] in revertTypeSetting(type, field, at: next) }
         }
         guard isReachable(node) else { return retry() }
-        call("a settings reset", at: node) {
+        callService("a settings reset", at: node) {
             await $0.settings.changeSettings(.type(type, [field]))
         } _: { outcome in
             if case .applied? = outcome { return }
@@ -101,18 +103,18 @@ extension Clients {
     private func changeQueueTemporarily(
         _ queue: String, _ field: QueueField, revertingTo old: QueueField, after delay: Duration, at node: Int
     ) {
-        changeQueue(queue, field, at: node) { [self] in
-            world.after(delay) { [self] in revertQueueSetting(queue, old, at: node) }
+        changeQueueSetting(queue, field, at: node) { [self] in
+            world.schedule(after: delay) { [self] in revertQueueSetting(queue, old, at: node) }
         }
     }
 
-    private func changeQueue(
+    private func changeQueueSetting(
         _ queue: String, _ field: QueueField, at node: Int, _ completion: @escaping @Sendable () -> Void
     ) {
         guard isReachable(node) else { return }
         counters.settings += 1
         let pauseRequest = recordPauseRequest(queue, field)
-        call("a settings change", at: node) {
+        callService("a settings change", at: node) {
             await $0.settings.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)
@@ -133,11 +135,11 @@ extension Clients {
     private func revertQueueSetting(_ queue: String, _ field: QueueField, at node: Int) {
         let next = (node + 1) % world.nodes.count
         guard isReachable(node) else {
-            world.after(Self.retryDelay) { [self] in revertQueueSetting(queue, field, at: next) }
+            world.schedule(after: Self.retryDelay) { [self] in revertQueueSetting(queue, field, at: next) }
             return
         }
         let pauseRequest = recordPauseRequest(queue, field)
-        call("a settings reset", at: node) {
+        callService("a settings reset", at: node) {
             await $0.settings.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)
@@ -145,7 +147,7 @@ extension Clients {
             if case .applied(let settings)? = outcome, settings.queue(queue).withField(field) == settings.queue(queue) {
                 return
             }
-            world.after(Self.retryDelay) { [self] in revertQueueSetting(queue, field, at: next) }
+            world.schedule(after: Self.retryDelay) { [self] in revertQueueSetting(queue, field, at: next) }
         }
     }
 }

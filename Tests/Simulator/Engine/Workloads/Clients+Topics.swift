@@ -16,22 +16,22 @@ extension Clients {
     func changeSubscription(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt)
         let name = "subscription-\(Int.random(in: 0..<Self.subscriptionCount, using: &draw))"
-        guard isReachable(operation.node), !submissions.topics.isChanging(name) else { return }
+        guard isReachable(operation.node), !submissions.topics.isSubscriptionChanging(name) else { return }
         counters.subscriptions += 1
         let version = "\(operation.number)"
         var change = SettingsOperation.unsubscribe(name)
         var subscribed: SubmittedTopics.Subscribed?
-        if !draw.chance(25), let pattern = TopicPattern(Self.drawTopicPattern(&draw)) {
+        if !draw.drawBool(percent: 25), let pattern = TopicPattern(Self.drawTopicPattern(&draw)) {
             subscribed = SubmittedTopics.Subscribed(pattern: pattern, version: version)
             let task = makeSubscriptionTask(of: name, version, &draw)
             // The view stores the task as opaque bytes, whose format only subscribers and publishers need to agree on.
             change = .subscribe(Subscription(name: name, pattern: pattern, task: task.encoded))
         }
-        submissions.topics.recordRequest(name, subscribed, at: world.now)
-        call("a subscription", at: operation.node) { [change] in
+        submissions.topics.recordSubscriptionRequest(name, subscribed, at: world.now)
+        callService("a subscription", at: operation.node) { [change] in
             await $0.settings.changeSettings(change)
         } _: { [self, subscribed] outcome in
-            submissions.topics.recordResponse(name, outcome, at: world.now)
+            submissions.topics.recordSubscriptionResponse(name, outcome, at: world.now)
             guard case .applied? = outcome else { return }
             eventLog.record(
                 world.now,
@@ -44,7 +44,7 @@ extension Clients {
         let (first, second) = (
             topicSegments[0].randomElement(using: &draw) ?? "", topicSegments[1].randomElement(using: &draw) ?? ""
         )
-        return draw.pick([
+        return draw.pickWeighted([
             (value: "#", weight: 2), ("\(first).#", 3), ("\(first).\(second).*", 2), ("*.\(second).*", 3),
             ("\(first).*", 1), ("#.\(second).#", 1),
         ])
@@ -55,12 +55,12 @@ extension Clients {
         var spec = TaskSpec(
             type: SimulatedHandler.taskType,
             retry: RetryPolicy(maxRetries: UInt16.random(in: 0...3, using: &draw), base: 100, maximum: 500),
-            delay: draw.chance(40) ? UInt64(draw.logUniform(10...5000)) : 0,
+            delay: draw.drawBool(percent: 40) ? UInt64(draw.drawLogUniform(in: 10...5000)) : 0,
             metadata: [TaskSpec.Label(key: SubmittedTopics.versionKey, value: version)])
         if plan.options["queues"] > 1 {
             spec.queue = PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &draw))
         }
-        if draw.chance(30) { spec.callbackURL = "https://receiver.example/\(name)/\(version)" }
+        if draw.drawBool(percent: 30) { spec.callbackURL = "https://receiver.example/\(name)/\(version)" }
         return spec
     }
 
@@ -68,13 +68,15 @@ extension Clients {
 
     func publish(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "how a message is sent")
-        let isKeyed = draw.chance(50)
+        let isKeyed = draw.drawBool(percent: 50)
         publish(operation, isKeyed, at: operation.node, attempt: 0)
         guard isKeyed else { return }
-        for chance in [40, 30] where draw.chance(chance) {
+        for chance in [40, 30] where draw.drawBool(percent: chance) {
             let other = Int.random(in: world.nodes.indices, using: &draw)
-            let later = draw.chance(40) ? 0 : draw.logUniform(1...60_000)
-            world.after(.milliseconds(Int64(later))) { [self] in publish(operation, isKeyed, at: other, attempt: 0) }
+            let later = draw.drawBool(percent: 40) ? 0 : draw.drawLogUniform(in: 1...60_000)
+            world.schedule(after: .milliseconds(Int64(later))) { [self] in
+                publish(operation, isKeyed, at: other, attempt: 0)
+            }
         }
     }
 
@@ -84,14 +86,16 @@ extension Clients {
         let node = node % world.nodes.count
         guard attempt < Self.maxAttempts else { return }
         let retry: @Sendable () -> Void = { [self] in
-            world.after(Self.retryDelay) { [self] in publish(operation, isKeyed, at: node + 1, attempt: attempt + 1) }
+            world.schedule(after: Self.retryDelay) { [self] in
+                publish(operation, isKeyed, at: node + 1, attempt: attempt + 1)
+            }
         }
         guard isReachable(node) else { return retry() }
         let (message, script) = makeMessage(operation, isKeyed ? nil : attempt)
         let topic = message.topic
         submissions.topics.recordSent(topic, isKeyed: isKeyed, script, at: world.now)
         let sent = world.now
-        call("a message", at: node) {
+        callService("a message", at: node) {
             // Dropped: the checker reports an undecodable subscription as a violation.
             await $0.publish(message) { subscription, _ in try? TaskSpec(encoded: subscription.task) }
         } _: { [self] publication in
@@ -119,13 +123,13 @@ extension Clients {
         var draw = SeededGenerator(seed: operation.salt)
         let topicSegments = Self.topicSegments.map { $0.randomElement(using: &draw) ?? "" }
         let number = "m\(operation.number)" + (attempt.map { "-\($0)" } ?? "")
-        let length = max(1, UInt32(draw.logUniform(1...500)) * UInt32(plan.workPercent) / 100)
+        let length = max(1, UInt32(draw.drawLogUniform(in: 1...500)) * UInt32(plan.workPercent) / 100)
         let script = HandlerScript(
-            milliseconds: length, outcome: draw.chance(10) ? .failsPermanently : .completes,
-            failures: draw.chance(40) ? UInt32.random(in: 1...2, using: &draw) : 0)
+            milliseconds: length, outcome: draw.drawBool(percent: 10) ? .failsPermanently : .completes,
+            failures: draw.drawBool(percent: 40) ? UInt32.random(in: 1...2, using: &draw) : 0)
         var message = TopicMessage(
             topic: (topicSegments + [number]).joined(separator: "."), payload: script.payload,
-            priority: draw.chance(30) ? .high : nil)
+            priority: draw.drawBool(percent: 30) ? .high : nil)
         if attempt == nil {
             message.idempotency = TaskSpec.Idempotency(
                 key: "message \(number)", body: BodyDigest(high: operation.salt, low: 3), window: 86_400_000)
@@ -136,13 +140,13 @@ extension Clients {
     /// Sometimes schedules a lookup of the message's workflow, like the lookup that serves a repeated publication.
     private func scheduleMessageLookup(of id: TaskID, _ salt: UInt64) {
         var draw = SeededGenerator(seed: salt &+ 1)
-        guard draw.chance(30) else { return }
+        guard draw.drawBool(percent: 30) else { return }
         let node = Int.random(in: world.nodes.indices, using: &draw)
-        world.after(.milliseconds(Int64(draw.logUniform(10...60_000)))) { [self] in
+        world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 10...60_000)))) { [self] in
             guard isReachable(node) else { return }
             let requestedAt = world.now
-            call("a lookup of the message \(id)", at: node) {
-                await $0.result { try await $0.workflows.workflow(id) }
+            callService("a lookup of the message \(id)", at: node) {
+                await $0.captureResult { try await $0.workflows.workflow(id) }
             } _: { [self] lookup in
                 if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }
             }

@@ -6,12 +6,14 @@ import ApusTaskLedger
 extension Clients {
     func submitWorkflow(_ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "how a workflow is sent")
-        let isKeyed = draw.chance(50)
+        let isKeyed = draw.drawBool(percent: 50)
         submitWorkflow(operation, isKeyed, at: operation.node, attempt: 0)
-        guard isKeyed, draw.chance(50) else { return }
+        guard isKeyed, draw.drawBool(percent: 50) else { return }
         let other = Int.random(in: world.nodes.indices, using: &draw)
-        let later = draw.chance(40) ? 0 : draw.logUniform(1...30_000)
-        world.after(.milliseconds(Int64(later))) { [self] in submitWorkflow(operation, isKeyed, at: other, attempt: 0) }
+        let later = draw.drawBool(percent: 40) ? 0 : draw.drawLogUniform(in: 1...30_000)
+        world.schedule(after: .milliseconds(Int64(later))) { [self] in
+            submitWorkflow(operation, isKeyed, at: other, attempt: 0)
+        }
     }
 
     /// Submits a workflow, and retries after a rejection. With a key, every attempt sends the same workflow. Without a
@@ -20,7 +22,7 @@ extension Clients {
         let node = node % world.nodes.count
         guard attempt < Self.maxAttempts else { return }
         let retry: @Sendable () -> Void = { [self] in
-            world.after(Self.retryDelay) { [self] in
+            world.schedule(after: Self.retryDelay) { [self] in
                 submitWorkflow(operation, isKeyed, at: node + 1, attempt: attempt + 1)
             }
         }
@@ -35,10 +37,10 @@ extension Clients {
                 key: "workflow \(name)", body: BodyDigest(high: 1, low: 2), window: 86_400_000)
         }
         submissions.workflows.recordSent(draft, at: world.now)
-        call("a workflow", at: node) { [draft] in
+        callService("a workflow", at: node) { [draft] in
             await $0.submission.submit(draft)
         } _: { [self, draft] submission in
-            let first = submissions.workflows.id(of: name)
+            let first = submissions.workflows.workflowID(named: name)
             submissions.workflows.recordResponse(draft, submission, at: world.now)
             switch submission {
             case .accepted(let tasks):
@@ -66,23 +68,23 @@ extension Clients {
         var draw = SeededGenerator(seed: salt &+ 1)
         for _ in 0..<2 {
             let node = Int.random(in: world.nodes.indices, using: &draw)
-            world.after(.milliseconds(Int64(draw.logUniform(100...60_000)))) { [self] in
+            world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 100...60_000)))) { [self] in
                 guard isReachable(node) else { return }
                 let requestedAt = world.now
-                call("a lookup of the workflow \(id)", at: node) {
-                    await $0.result { try await $0.workflows.workflow(id) }
+                callService("a lookup of the workflow \(id)", at: node) {
+                    await $0.captureResult { try await $0.workflows.workflow(id) }
                 } _: { [self] lookup in
                     if let lookup { report(.workflow(id, lookup, by: node, requestedAt: requestedAt)) }
                 }
             }
         }
-        guard draw.chance(12) else { return }
+        guard draw.drawBool(percent: 12) else { return }
         let node = Int.random(in: world.nodes.indices, using: &draw)
-        world.after(.milliseconds(Int64(draw.logUniform(10...5000)))) { [self] in
+        world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 10...5000)))) { [self] in
             guard isReachable(node) else { return }
             submissions.workflows.recordCancelRequest(id)
-            call("a cancellation of the workflow \(id)", at: node) {
-                await $0.result { try await $0.tasks.cancel(id) }
+            callService("a cancellation of the workflow \(id)", at: node) {
+                await $0.captureResult { try await $0.tasks.cancel(id) }
             } _: { _ in
             }
         }
@@ -91,9 +93,9 @@ extension Clients {
     /// Randomly adds callback URLs to the workflow and to some of its steps.
     private func addCallbackURLs(_ draft: inout WorkflowDraft, _ operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "who is told of a workflow")
-        guard draw.chance(plan.options["callbacks"]) else { return }
+        guard draw.drawBool(percent: plan.options["callbacks"]) else { return }
         draft.callbackURL = "https://receiver.example/workflow/\(draft.name ?? "")"
-        for index in draft.steps.indices where draw.chance(20) {
+        for index in draft.steps.indices where draw.drawBool(percent: 20) {
             draft.steps[index].spec.callbackURL = "https://receiver.example/step/\(draft.name ?? "")/\(index)"
         }
     }
@@ -101,37 +103,40 @@ extension Clients {
     private static func makeWorkflowDraft(_ name: String, percent: Int, _ draw: inout SeededGenerator) -> WorkflowDraft
     {
         func makePayload(_ outcome: HandlerScript.Outcome = .completes, failures: UInt32 = 0) -> [UInt8] {
-            let length = max(1, UInt32(draw.logUniform(1...2000)) * UInt32(percent) / 100)
+            let length = max(1, UInt32(draw.drawLogUniform(in: 1...2000)) * UInt32(percent) / 100)
             return HandlerScript(milliseconds: length, outcome: outcome, failures: failures).payload
         }
         func makeFollowUp(fails: Int) -> FollowUp {
-            let outcome: HandlerScript.Outcome = draw.chance(fails) ? .failsPermanently : .completes
+            let outcome: HandlerScript.Outcome = draw.drawBool(percent: fails) ? .failsPermanently : .completes
             return FollowUp(
-                type: SimulatedHandler.taskType, payload: makePayload(outcome, failures: draw.chance(10) ? 1 : 0),
+                type: SimulatedHandler.taskType,
+                payload: makePayload(outcome, failures: draw.drawBool(percent: 10) ? 1 : 0),
                 retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
         }
-        let isFailing = draw.chance(50)
+        let isFailing = draw.drawBool(percent: 50)
         let count = Int.random(in: 1...6, using: &draw)
         var steps: [WorkflowDraft.Step] = []
         for index in 0..<count {
-            let fails = isFailing && (index == count - 1 || draw.chance(15))
+            let fails = isFailing && (index == count - 1 || draw.drawBool(percent: 15))
             var spec = TaskSpec(
                 type: SimulatedHandler.taskType,
-                payload: makePayload(fails ? .failsPermanently : .completes, failures: draw.chance(10) ? 1 : 0),
+                payload: makePayload(
+                    fails ? .failsPermanently : .completes, failures: draw.drawBool(percent: 10) ? 1 : 0),
                 retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
             var parents: [Int] = []
-            for parent in 0..<index where draw.chance(50) { parents.append(parent) }
-            if !parents.isEmpty { spec.dependencies.onFailure = draw.chance(80) ? .cancel : .run }
+            for parent in 0..<index where draw.drawBool(percent: 50) { parents.append(parent) }
+            if !parents.isEmpty { spec.dependencies.onFailure = draw.drawBool(percent: 80) ? .cancel : .run }
             steps.append(
                 WorkflowDraft.Step(
                     ref: "s\(index)", spec: spec, parents: parents,
-                    compensation: draw.chance(80) ? makeFollowUp(fails: 5) : nil))
+                    compensation: draw.drawBool(percent: 80) ? makeFollowUp(fails: 5) : nil))
         }
         var callbacks: [WorkflowPlan.Callback] = []
-        for occasion in WorkflowPlan.Occasion.allCases where draw.chance(40) {
+        for occasion in WorkflowPlan.Occasion.allCases where draw.drawBool(percent: 40) {
             callbacks.append(WorkflowPlan.Callback(occasion, makeFollowUp(fails: 5)))
         }
         return WorkflowDraft(
-            name: name, plan: WorkflowPlan(stopsOnFailure: draw.chance(70), callbacks: callbacks), steps: steps)
+            name: name, plan: WorkflowPlan(stopsOnFailure: draw.drawBool(percent: 70), callbacks: callbacks),
+            steps: steps)
     }
 }

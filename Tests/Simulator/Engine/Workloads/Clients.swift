@@ -125,7 +125,7 @@ final class Clients: @unchecked Sendable {
 
     func scheduleOperations() {
         for operation in plan.operations where operation.kind != .scenario {
-            world.after(.milliseconds(Int64(operation.at))) { [self] in perform(operation) }
+            world.schedule(after: .milliseconds(Int64(operation.at))) { [self] in perform(operation) }
         }
     }
 
@@ -153,15 +153,15 @@ final class Clients: @unchecked Sendable {
             // Prefer the newest tasks, whose state is still changing.
             let count = submissions.ids.count
             let back =
-                draw.chance(50)
+                draw.drawBool(percent: 50)
                 ? Int.random(in: 0..<min(count, 20), using: &draw) : Int.random(in: 0..<count, using: &draw)
             let id = submissions.ids[count - 1 - back]
             if operation.kind == .cancel {
-                cancel(id, at: operation.node)
+                maybeCancelTask(id, at: operation.node)
             } else {
                 let wait: Duration? = operation.kind == .wait ? .seconds(Int64.random(in: 1...20, using: &draw)) : nil
                 // Send half of the long polls to the owner, because the waiters are registered there.
-                let owner = wait != nil && draw.chance(50) ? groundTruth.owner(of: id) : nil
+                let owner = wait != nil && draw.drawBool(percent: 50) ? groundTruth.ownerNodeIndex(of: id) : nil
                 lookUpTask(id, wait: wait, at: owner ?? operation.node)
             }
         case .status: requestStatus(operation.node)
@@ -180,7 +180,7 @@ final class Clients: @unchecked Sendable {
 
     // MARK: Calls
 
-    func call<Value: Sendable>(
+    func callService<Value: Sendable>(
         _ what: String, at node: Int, wait: Duration? = nil,
         _ body: @escaping @Sendable (any ClusterService) async -> Value,
         _ completion: @escaping @Sendable (Value?) -> Void
@@ -189,7 +189,7 @@ final class Clients: @unchecked Sendable {
         let number = lastCall
         let until = world.now + (wait.map { $0 + Self.waitGracePeriod } ?? Self.callTimeout)
         pendingCalls[number] = Call(what: what, node: node, since: world.now, until: until)
-        world.nodes[node].call(body) { [self] value in
+        world.nodes[node].callService(body) { [self] value in
             pendingCalls[number] = nil
             completion(value)
         }
@@ -209,12 +209,12 @@ final class Clients: @unchecked Sendable {
             if task.style == .dependent { task.addRandomDependencies(on: submissions.accepted, using: &draw) }
             return task
         }
-        let serials = tasks.map { PlannedTask.serial(of: $0.spec) ?? "" }
+        let serials = tasks.map { PlannedTask.serialNumber(of: $0.spec) ?? "" }
         for (serial, task) in zip(serials, tasks) { submissions.recordSent(serial, task, at: world.now) }
         counters.submissions += tasks.count
         let specs = tasks.map(\.spec)
         let requestedAt = world.now
-        call("a submission", at: node) {
+        callService("a submission", at: node) {
             await $0.submission.submit(specs)
         } _: { [self] outcomes in
             guard let outcomes else {
@@ -273,14 +273,14 @@ final class Clients: @unchecked Sendable {
 
     private func retrySubmission(_ operation: Operation, after node: Int, attempt: Int) {
         let next = (node + 1) % world.nodes.count
-        world.after(Self.retryDelay) { [self] in submit(operation, at: next, attempt: attempt + 1) }
+        world.schedule(after: Self.retryDelay) { [self] in submit(operation, at: next, attempt: attempt + 1) }
     }
 
     private func lookUpTask(_ id: TaskID, wait: Duration?, at node: Int, isRecheck: Bool = false) {
         guard isReachable(node) else { return }
         counters.lookups += 1
         let requestedAt = world.now
-        call("a lookup of \(id)", at: node, wait: wait) {
+        callService("a lookup of \(id)", at: node, wait: wait) {
             await $0.tasks.task(id, wait: wait)
         } _: { [self] response in
             guard let response else { return }
@@ -293,21 +293,21 @@ final class Clients: @unchecked Sendable {
     /// Sometimes looks up a finished task on all other nodes. Every node must report the outcome, even a primary that
     /// does not yet know it was deposed.
     private func recheckAtOtherNodes(_ id: TaskID, after node: Int) {
-        guard recheckRandom.chance(30) else { return }
+        guard recheckRandom.drawBool(percent: 30) else { return }
         for other in world.nodes.indices where other != node {
-            world.after(.milliseconds(Int64(recheckRandom.logUniform(1...500) - 1))) { [self] in
+            world.schedule(after: .milliseconds(Int64(recheckRandom.drawLogUniform(in: 1...500) - 1))) { [self] in
                 lookUpTask(id, wait: nil, at: other, isRecheck: true)
             }
         }
     }
 
     /// Cancels the task with a probability of 25%, because cancelled tasks do not exercise completion.
-    private func cancel(_ id: TaskID, at node: Int) {
-        guard isReachable(node), random.chance(25) else { return }
+    private func maybeCancelTask(_ id: TaskID, at node: Int) {
+        guard isReachable(node), random.drawBool(percent: 25) else { return }
         submissions.recordCancelRequest(id)
         let requestedAt = world.now
-        call("a cancellation of \(id)", at: node) {
-            await $0.result { try await $0.tasks.cancel(id) }
+        callService("a cancellation of \(id)", at: node) {
+            await $0.captureResult { try await $0.tasks.cancel(id) }
         } _: { [self] response in
             guard let response else { return }
             report(.cancel(id, response, by: node, requestedAt: requestedAt))
@@ -317,7 +317,7 @@ final class Clients: @unchecked Sendable {
 
     private func requestStatus(_ node: Int) {
         guard isReachable(node) else { return }
-        call("a status request", at: node) {
+        callService("a status request", at: node) {
             await $0.monitoring.clusterReport()
         } _: { [self] cluster in
             if let cluster { report(.status(cluster)) }
@@ -327,17 +327,17 @@ final class Clients: @unchecked Sendable {
 
     private func requestLiveStats(_ node: Int) {
         guard isReachable(node) else { return }
-        call("a metrics history request", at: node) {
+        callService("a metrics history request", at: node) {
             await $0.monitoring.recentSamples(seconds: Limits.statsSamples)
         } _: { [self] history in
             guard let history, isReachable(node) else { return }
             let requestedAt = world.now
-            call("a live stats request", at: node) {
+            callService("a live stats request", at: node) {
                 await $0.monitoring.liveStats()
             } _: { [self] liveStats in
                 if let liveStats { report(.liveStats(liveStats, history: history, requestedAt: requestedAt)) }
                 guard isReachable(node) else { return }
-                call("an alerts request", at: node) { service in
+                callService("an alerts request", at: node) { service in
                     (await service.deadLetters.errorGroups(matching: TaskQuery()), await service.monitoring.alerts())
                 } _: { _ in
                 }

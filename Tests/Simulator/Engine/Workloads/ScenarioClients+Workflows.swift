@@ -11,18 +11,18 @@ extension ScenarioClients {
         let name = "\(ScenarioTask.queue) \(number)"
         var draft = makeDraft(name)
         var more: [WorkflowDraft.Step] = []
-        if draft.steps.contains(where: { $0.spec.group != nil }), random.chance(40) {
+        if draft.steps.contains(where: { $0.spec.group != nil }), random.drawBool(percent: 40) {
             draft.steps.append(WorkflowDraft.Step(ref: TaskSpec.gateRef, spec: TaskSpec(type: TaskSpec.waitType)))
             more = (0..<Int.random(in: 1...4, using: &random)).map { makeGroupMember("later\($0)", after: []) }
         }
         let candidates = draft.steps.indices.filter { !draft.steps[$0].spec.isExternalWait }
         var broken: [String] = []
-        for index in candidates.shuffled(using: &random).prefix(random.pick([(0, 2), (1, 6), (2, 2)])) {
+        for index in candidates.shuffled(using: &random).prefix(random.pickWeighted([(0, 2), (1, 6), (2, 2)])) {
             draft.steps[index].spec.payload = makeScenarioTask(.failsPermanently).payload
             broken.append(draft.steps[index].ref)
         }
         sent.sentAt[name] = world.now
-        call("the workflow \(name)") { [draft] in
+        callRandomNode("the workflow \(name)") { [draft] in
             await $0.submission.submit(draft)
         } _: { [self, draft, more, broken] submission in
             guard case .accepted(let tasks)? = submission, let root = tasks.first?.id else { return }
@@ -35,7 +35,7 @@ extension ScenarioClients {
                 }
             }
             if !broken.isEmpty { retryWorkflow(root, broken, tries: 8) }
-            if random.chance(10) { cancel(root, within: 10_000) }
+            if random.drawBool(percent: 10) { cancelWorkflow(root, within: 10_000) }
         }
     }
 
@@ -46,7 +46,8 @@ extension ScenarioClients {
         guard plan.options["key-bytes"] == 0 else { return }
         let steps = (0..<2).map { _ in
             let payload = String(
-                decoding: makeScenarioTask(random.chance(15) ? .failsPermanently : .completes).payload, as: UTF8.self)
+                decoding: makeScenarioTask(random.drawBool(percent: 15) ? .failsPermanently : .completes).payload,
+                as: UTF8.self)
             return
                 #"{"task_type": "\#(SimulatedHandler.taskType)", "queue": "\#(ScenarioTask.queue)", "max_retries": 2, "payload": \#(payload)}"#
         }
@@ -54,39 +55,39 @@ extension ScenarioClients {
             #"{"name": "\#(ScenarioTask.queue) nested \#(number)", "chain": [\#(steps.joined(separator: ","))]}"#
         submit(TaskSpec(type: TaskSpec.nestedType, payload: Array(workflow.utf8), queue: ScenarioTask.queue)) {
             [self] id in
-            if random.chance(50) { cancel(id, within: 1000) }
+            if random.drawBool(percent: 50) { cancelWorkflow(id, within: 1000) }
         }
     }
 
     private func makeDraft(_ name: String) -> WorkflowDraft {
         var steps: [WorkflowDraft.Step] = []
-        func drawParents() -> [Int] { steps.indices.filter { _ in random.chance(60) } }
+        func drawParents() -> [Int] { steps.indices.filter { _ in random.drawBool(percent: 60) } }
         for index in 0..<Int.random(in: 1...3, using: &random) {
             steps.append(makeStep("s\(index)", after: drawParents()))
         }
-        if random.chance(15) {
+        if random.drawBool(percent: 15) {
             var spec = makeApprovalSpec()
             spec.dependencies.onFailure = .cancel
             steps.append(WorkflowDraft.Step(ref: "approval", spec: spec, parents: [steps.count - 1]))
         }
         var last = [steps.count - 1]
-        if random.chance(70) {
+        if random.drawBool(percent: 70) {
             let parents = drawParents()
             steps += (0..<Int.random(in: 1...6, using: &random)).map { makeGroupMember("g\($0)", after: parents) }
-            var join = makeStep("join", after: random.chance(30) ? last : [])
+            var join = makeStep("join", after: random.drawBool(percent: 30) ? last : [])
             join.spec.join = TaskSpec.Join(
-                group: Self.group, onFailure: random.pick([(.cancel, 3), (.fail, 1), (.run, 2)]),
-                timeoutMilliseconds: random.chance(20) ? UInt64(random.logUniform(100...8000)) : nil)
+                group: Self.group, onFailure: random.pickWeighted([(.cancel, 3), (.fail, 1), (.run, 2)]),
+                timeoutMilliseconds: random.drawBool(percent: 20) ? UInt64(random.drawLogUniform(in: 100...8000)) : nil)
             steps.append(join)
             last = [steps.count - 1]
         }
         steps.append(makeStep("last", after: last))
-        let callbacks = WorkflowPlan.Occasion.allCases.filter { _ in random.chance(30) }
+        let callbacks = WorkflowPlan.Occasion.allCases.filter { _ in random.drawBool(percent: 30) }
         let kind = Int.random(in: 0..<4, using: &random)
         var plan = WorkflowPlan(stopsOnFailure: kind > 1, callbacks: callbacks.map { .init($0, makeFollowUp()) })
         plan.pausesOnFailure = kind == 0
-        let hasCallbacks = random.chance(self.plan.options["callbacks"])
-        for index in steps.indices where hasCallbacks && random.chance(20) {
+        let hasCallbacks = random.drawBool(percent: self.plan.options["callbacks"])
+        for index in steps.indices where hasCallbacks && random.drawBool(percent: 20) {
             steps[index].spec.callbackURL = "https://receiver.example/step/\(index)"
         }
         return WorkflowDraft(name: name, plan: plan, steps: steps)
@@ -94,12 +95,12 @@ extension ScenarioClients {
 
     private func makeStep(_ ref: String, after parents: [Int]) -> WorkflowDraft.Step {
         var scenarioTask = makeScenarioTask()
-        if random.chance(10) { scenarioTask.pauses = [drawPause()] }
+        if random.drawBool(percent: 10) { scenarioTask.pauses = [drawPause()] }
         var spec = makeSpec(scenarioTask)
-        if !parents.isEmpty { spec.dependencies.onFailure = random.chance(85) ? .cancel : .run }
-        if random.chance(5), let name = scheduleSignal() { spec.depend(onSignal: name) }
+        if !parents.isEmpty { spec.dependencies.onFailure = random.drawBool(percent: 85) ? .cancel : .run }
+        if random.drawBool(percent: 5), let name = scheduleSignal() { spec.addDependency(onSignal: name) }
         return WorkflowDraft.Step(
-            ref: ref, spec: spec, parents: parents, compensation: random.chance(60) ? makeFollowUp() : nil)
+            ref: ref, spec: spec, parents: parents, compensation: random.drawBool(percent: 60) ? makeFollowUp() : nil)
     }
 
     private func makeGroupMember(_ ref: String, after parents: [Int]) -> WorkflowDraft.Step {
@@ -112,14 +113,14 @@ extension ScenarioClients {
     private func makeFollowUp() -> FollowUp {
         FollowUp(
             type: SimulatedHandler.taskType,
-            payload: makeScenarioTask(random.chance(8) ? .failsPermanently : .completes).payload,
+            payload: makeScenarioTask(random.drawBool(percent: 8) ? .failsPermanently : .completes).payload,
             queue: ScenarioTask.queue)
     }
 
     /// Adds the second part of a workflow, and then completes the gate step to signal that no more steps follow.
     private func extendWorkflow(_ root: TaskID, _ steps: [WorkflowDraft.Step], gate: TaskID) {
-        call("an extension of \(root)", within: 3000) {
-            await $0.result { try await $0.workflows.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
+        callRandomNode("an extension of \(root)", within: 3000) {
+            await $0.captureResult { try await $0.workflows.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
         } _: { [self] outcome in
             if case .success(.accepted(let ids))? = outcome { sent.accepted += ids }
             completeExternally(gate, within: 1000)
@@ -130,12 +131,12 @@ extension ScenarioClients {
     /// sometimes of none.
     private func retryWorkflow(_ root: TaskID, _ broken: [String], tries: Int) {
         guard tries > 0, !broken.isEmpty else { return }
-        let refs = random.chance(80) ? Array(broken.shuffled(using: &random).prefix(1)) : []
+        let refs = random.drawBool(percent: 80) ? Array(broken.shuffled(using: &random).prefix(1)) : []
         let payloads = refs.map { NewPayload(ref: $0, payload: makeScenarioTask().payload) }
         sent.workflows[root, default: .init()].retriesRequested += 1
-        world.after(.milliseconds(300)) { [self] in
-            call("a retry of \(root)", within: 8000) {
-                await $0.result { try await $0.tasks.applyChange(.retryWithPayloads(payloads), to: root) }
+        world.schedule(after: .milliseconds(300)) { [self] in
+            callRandomNode("a retry of \(root)", within: 8000) {
+                await $0.captureResult { try await $0.tasks.applyChange(.retryWithPayloads(payloads), to: root) }
             } _: { [self] outcome in
                 guard case .success(.applied)? = outcome else { return retryWorkflow(root, broken, tries: tries - 1) }
                 sent.workflows[root]?.retriesConfirmed += 1
@@ -144,10 +145,10 @@ extension ScenarioClients {
         }
     }
 
-    func cancel(_ root: TaskID, within delay: Int) {
+    func cancelWorkflow(_ root: TaskID, within delay: Int) {
         sent.workflows[root, default: .init()].isCancelRequested = true
-        call("the cancellation of \(root)", within: delay) {
-            await $0.result { try await $0.tasks.cancel(root) }.map { _ in true }
+        callRandomNode("the cancellation of \(root)", within: delay) {
+            await $0.captureResult { try await $0.tasks.cancel(root) }.map { _ in true }
         } _: { _ in
         }
     }

@@ -26,7 +26,7 @@ final class ScenarioClients: @unchecked Sendable {
 
     func scheduleOperations() {
         for operation in plan.operations where operation.kind == .scenario {
-            world.after(.milliseconds(Int64(operation.at))) { [self] in perform(operation) }
+            world.schedule(after: .milliseconds(Int64(operation.at))) { [self] in perform(operation) }
         }
     }
 
@@ -47,13 +47,13 @@ final class ScenarioClients: @unchecked Sendable {
 
     /// Calls a random running node after a random delay of less than `delay` milliseconds. `completion` receives nil if
     /// there is no response.
-    func call<Value: Sendable>(
+    func callRandomNode<Value: Sendable>(
         _ what: String, within delay: Int = 1, _ body: @escaping @Sendable (any ClusterService) async -> Value,
         _ completion: @escaping @Sendable (Value?) -> Void
     ) {
-        world.after(.milliseconds(Int64(random.logUniform(1...delay) - 1))) { [self] in
+        world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 1...delay) - 1))) { [self] in
             let node = world.nodes.indices.filter(clients.isReachable).randomElement(using: &random) ?? 0
-            clients.call(what, at: node, body) { [self] value in
+            clients.callService(what, at: node, body) { [self] value in
                 clients.eventLog.record(world.now, "node \(node) responds to \(what): \("\(value as Any)".prefix(160))")
                 completion(value)
             }
@@ -62,12 +62,12 @@ final class ScenarioClients: @unchecked Sendable {
 
     func makeScenarioTask(_ end: ScenarioTask.End = .completes) -> ScenarioTask {
         lastNumber += 1
-        let length = max(1, random.logUniform(1...400) * plan.workPercent / 100)
+        let length = max(1, random.drawLogUniform(in: 1...400) * plan.workPercent / 100)
         return ScenarioTask(number: lastNumber, milliseconds: 2 * UInt32(length), end: end)
     }
 
     func makeSpec(_ scenarioTask: ScenarioTask) -> TaskSpec {
-        let isForWorker = plan.options["workers"] > 0 && random.chance(40)
+        let isForWorker = plan.options["workers"] > 0 && random.drawBool(percent: 40)
         return TaskSpec(
             type: isForWorker ? SimulatedWorkers.taskType : SimulatedHandler.taskType, payload: scenarioTask.payload,
             queue: ScenarioTask.queue, retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500), timeout: 60_000)
@@ -76,7 +76,7 @@ final class ScenarioClients: @unchecked Sendable {
     /// Submits a task once, and calls `next` if the task is acknowledged. Without a response, the task may or may not
     /// exist.
     func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
-        call("a scenario task submission", within: delay) {
+        callRandomNode("a scenario task submission", within: delay) {
             await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             guard case .accepted(let task)?? = outcome else { return }
@@ -104,7 +104,7 @@ final class ScenarioClients: @unchecked Sendable {
     private func sendUniqueKeyBurst() {
         let place = Int.random(in: Self.uniqueKeys.indices, using: &random)
         let unique = Self.uniqueKeys[place]
-        let delay = random.chance(25) ? 0 : UInt64(random.logUniform(50...4000))
+        let delay = random.drawBool(percent: 25) ? 0 : UInt64(random.drawLogUniform(in: 50...4000))
         for _ in 0..<Int.random(in: 2...6, using: &random) {
             let scenarioTask = makeScenarioTask()
             var spec = makeSpec(scenarioTask)
@@ -123,7 +123,7 @@ final class ScenarioClients: @unchecked Sendable {
             if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
             // A request without an idempotency key leaves a marker whose size the home only estimates, so runs with a
             // key limit always send a key.
-            if random.chance(50) || plan.options["key-bytes"] > 0 {
+            if random.drawBool(percent: 50) || plan.options["key-bytes"] > 0 {
                 spec.idempotency = TaskSpec.Idempotency(
                     key: "errand \(scenarioTask.number)", body: BodyDigest(high: 1, low: 2))
             }
@@ -136,7 +136,7 @@ final class ScenarioClients: @unchecked Sendable {
     /// and sometimes afterwards.
     private func sendUniqueKeyRequest(_ spec: TaskSpec, _ number: Int, attempt: Int) {
         guard attempt < Clients.maxAttempts else { return }
-        call("request \(number)", within: 4000) {
+        callRandomNode("request \(number)", within: 4000) {
             await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             switch outcome ?? nil {
@@ -144,7 +144,7 @@ final class ScenarioClients: @unchecked Sendable {
                 sent.accepted.append(task.id)
                 sent.requests[number]?.tasks.append(task.id)
                 if sent.requests[number]?.acceptedAt == nil { sent.requests[number]?.acceptedAt = world.now }
-                guard random.chance(30) else { return }
+                guard random.drawBool(percent: 30) else { return }
             case .rejected(.unconfirmed), nil: break
             case .rejected: sent.requests[number]?.isRejected = spec.idempotency == nil
             }
@@ -158,7 +158,8 @@ final class ScenarioClients: @unchecked Sendable {
     static let longestExpiry: UInt64 = 20_000
 
     func makeApprovalSpec() -> TaskSpec {
-        let expiry = random.chance(60) ? UInt64(random.logUniform(500...Int(Self.longestExpiry))) : nil
+        let expiry =
+            random.drawBool(percent: 60) ? UInt64(random.drawLogUniform(in: 500...Int(Self.longestExpiry))) : nil
         return TaskSpec(type: TaskSpec.waitType, queue: ScenarioTask.queue, expiry: expiry)
     }
 
@@ -166,12 +167,13 @@ final class ScenarioClients: @unchecked Sendable {
     /// to three external completions.
     private func submitApproval() {
         var spec = makeApprovalSpec()
-        if random.chance(50), let last = awaitable.last {
+        if random.drawBool(percent: 50), let last = awaitable.last {
             spec.dependencies = TaskDependencies(parents: [last], onFailure: .run)
         }
         submit(spec) { [self] id in
             var child = self.makeSpec(makeScenarioTask())
-            child.dependencies = TaskDependencies(parents: [id], onFailure: random.chance(50) ? .run : .cancel)
+            child.dependencies = TaskDependencies(
+                parents: [id], onFailure: random.drawBool(percent: 50) ? .run : .cancel)
             submit(child, within: 8000)
             for _ in 0..<Int.random(in: 0...3, using: &random) { completeExternally(id, mayFail: true) }
         }
@@ -182,17 +184,18 @@ final class ScenarioClients: @unchecked Sendable {
     private func registerCompletion(for target: SubmittedScenarios.Target, isFailure: Bool = false) -> (
         place: Int, value: [UInt8]
     ) {
-        let bytes = random.pick([(1, 12), (1100, 7), (66_000, 1)]) + sent.completions.count { $0.target == target }
+        let bytes =
+            random.pickWeighted([(1, 12), (1100, 7), (66_000, 1)]) + sent.completions.count { $0.target == target }
         sent.completions.append(SubmittedScenarios.Completion(target: target, bytes: isFailure ? nil : bytes))
         return (sent.completions.count - 1, SubmittedScenarios.makeValue(byteCount: bytes))
     }
 
     func completeExternally(_ id: TaskID, signal: String? = nil, mayFail: Bool = false, within delay: Int = 8000) {
-        let isFailure = mayFail && random.chance(20)
+        let isFailure = mayFail && random.drawBool(percent: 20)
         let (place, value) = registerCompletion(for: signal.map { .signal($0) } ?? .task(id), isFailure: isFailure)
         let failure = TaskFailure(type: SubmittedScenarios.declined, message: "the client says so", isRetryable: false)
-        call("the external completion of \(id)", within: delay) {
-            await $0.result {
+        callRandomNode("the external completion of \(id)", within: delay) {
+            await $0.captureResult {
                 try await $0.tasks.completeExternally(id, with: isFailure ? .failure(failure) : .value(value))
             }
         } _: { [self] outcome in
@@ -212,13 +215,15 @@ final class ScenarioClients: @unchecked Sendable {
     /// limit.
     func scheduleSignal() -> String? {
         guard plan.options["key-bytes"] == 0 else { return nil }
-        if random.chance(25), case .signal(let name)? = sent.completions.randomElement(using: &random)?.target {
+        if random.drawBool(percent: 25),
+            case .signal(let name)? = sent.completions.randomElement(using: &random)?.target
+        {
             return name
         }
         let name = "signal \(makeScenarioTask().number)"
-        for _ in 0..<random.pick([(0, 1), (1, 6), (2, 3)]) {
+        for _ in 0..<random.pickWeighted([(0, 1), (1, 6), (2, 3)]) {
             let (place, value) = registerCompletion(for: .signal(name))
-            call("the \(name)", within: 10_000) {
+            callRandomNode("the \(name)", within: 10_000) {
                 await $0.sendSignal(name, value: value)
             } _: { [self] outcome in
                 guard case .stored(let id, let isRecorded)? = outcome else { return }
@@ -230,8 +235,9 @@ final class ScenarioClients: @unchecked Sendable {
     }
 
     private func storeFile() {
-        let file = StoredFile(SubmittedScenarios.makeValue(byteCount: random.pick([(1, 12), (1100, 7), (66_000, 1)])))
-        call("a file") {
+        let file = StoredFile(
+            SubmittedScenarios.makeValue(byteCount: random.pickWeighted([(1, 12), (1100, 7), (66_000, 1)])))
+        callRandomNode("a file") {
             await $0.storeFile(file, for: 86_400_000)
         } _: { [self] outcome in
             if case .stored(let id, _)? = outcome { sent.accepted.append(id) }
@@ -242,7 +248,7 @@ final class ScenarioClients: @unchecked Sendable {
         guard let name = scheduleSignal() else { return }
         for _ in 0..<Int.random(in: 1...2, using: &random) {
             var spec = makeSpec(makeScenarioTask())
-            spec.depend(onSignal: name)
+            spec.addDependency(onSignal: name)
             submit(spec, within: 10_000)
         }
     }
@@ -250,21 +256,21 @@ final class ScenarioClients: @unchecked Sendable {
     // MARK: Suspended attempts
 
     func drawPause() -> ScenarioTask.Pause {
-        var pause = ScenarioTask.Pause(isAny: random.chance(30))
-        if random.chance(70) {
+        var pause = ScenarioTask.Pause(isAny: random.drawBool(percent: 30))
+        if random.drawBool(percent: 70) {
             for _ in 0..<Int.random(in: 1...2, using: &random) {
                 if let name = scheduleSignal(), !pause.signals.contains(name) { pause.signals.append(name) }
             }
-            if random.chance(40) { pause.tasks = awaitable.suffix(1) }
+            if random.drawBool(percent: 40) { pause.tasks = awaitable.suffix(1) }
         }
-        if pause.signals.isEmpty && pause.tasks.isEmpty || random.chance(60) {
-            pause.delay = UInt64(random.logUniform(50...8000))
+        if pause.signals.isEmpty && pause.tasks.isEmpty || random.drawBool(percent: 60) {
+            pause.delay = UInt64(random.drawLogUniform(in: 50...8000))
         }
         return pause
     }
 
     private func submitPausingTask() {
-        var scenarioTask = makeScenarioTask(random.chance(30) ? .failsRetryably : .completes)
+        var scenarioTask = makeScenarioTask(random.drawBool(percent: 30) ? .failsRetryably : .completes)
         scenarioTask.pauses = (0..<Int.random(in: 1...3, using: &random)).map { _ in drawPause() }
         submit(makeSpec(scenarioTask))
     }
@@ -289,7 +295,7 @@ final class ScenarioClients: @unchecked Sendable {
                 let steps = records.filter { $0.spec.workflow?.workflow == record.id && $0.id != record.id }
                 guard steps.allSatisfy(\.status.isFinal), steps.contains(where: { $0.status != .completed })
                 else { continue }
-                cancel(record.id, within: 1)
+                cancelWorkflow(record.id, within: 1)
             }
         }
     }

@@ -48,8 +48,8 @@ final class SimulatedWorkers: @unchecked Sendable {
             workers.append(
                 Worker(
                     node: Int.random(in: 0..<plan.nodes, using: &random), slots: Int.random(in: 1...4, using: &random),
-                    leaseDuration: .seconds(Int64(random.logUniform(5...30)))))
-            guard random.chance(30) else { continue }
+                    leaseDuration: .seconds(Int64(random.drawLogUniform(in: 5...30)))))
+            guard random.drawBool(percent: 30) else { continue }
             workers[number].reportsHeldLeases = false
             workers[number].leaseDuration = Self.longestTask
         }
@@ -57,7 +57,9 @@ final class SimulatedWorkers: @unchecked Sendable {
 
     func start() {
         for index in workers.indices {
-            world.after(.milliseconds(Int64(random.logUniform(1...2000)))) { [self] in requestTasks(index) }
+            world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 1...2000)))) { [self] in
+                requestTasks(index)
+            }
             scheduleFault(index)
         }
     }
@@ -65,7 +67,7 @@ final class SimulatedWorkers: @unchecked Sendable {
     /// Stops injecting faults into the workers.
     func stopFaults() { isHealed = true }
 
-    private func name(_ index: Int) -> NodeName {
+    private func workerName(at index: Int) -> NodeName {
         guard let name = NodeName("w\(index)-\(workers[index].incarnation)") else {
             preconditionFailure("invalid worker name")
         }
@@ -75,7 +77,7 @@ final class SimulatedWorkers: @unchecked Sendable {
     // MARK: Faults
 
     private func scheduleFault(_ index: Int) {
-        world.after(.milliseconds(Int64(random.logUniform(2000...120_000)))) { [self] in
+        world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 2000...120_000)))) { [self] in
             guard !isHealed else { return }
             injectFault(index)
             scheduleFault(index)
@@ -86,20 +88,20 @@ final class SimulatedWorkers: @unchecked Sendable {
         guard !workers[index].isDown else { return }
         workers[index].isDown = true
         workers[index].requestNumber += 1
-        let isKilled = random.chance(60)
-        eventLog.record(world.now, "worker \(self.name(index)) is \(isKilled ? "killed" : "stopped")")
+        let isKilled = random.drawBool(percent: 60)
+        eventLog.record(world.now, "worker \(self.workerName(at: index)) is \(isKilled ? "killed" : "stopped")")
         for (_, held) in leases(of: index) where !held.isFinished {
             if isKilled {
-                world.observations.recordEnd(held.run, .interrupted)
+                world.observations.recordRunEnd(held.run, .interrupted)
             } else {
-                world.observations.recordPause(held.run)
+                world.observations.recordPause(ofRun: held.run)
             }
         }
         if isKilled {
             workers[index].held = [:]
             workers[index].incarnation += 1
         }
-        world.after(.milliseconds(Int64(random.logUniform(10...60_000)))) { [self] in
+        world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 10...60_000)))) { [self] in
             workers[index].isDown = false
             requestTasks(index)
         }
@@ -119,28 +121,28 @@ final class SimulatedWorkers: @unchecked Sendable {
         let node = worker.node
         guard world.nodes[node].state == .up else { return switchToNextNode(index) }
         let request = LeaseRequest(
-            worker: name(index), taskTypes: [Self.taskType],
-            limit: worker.slots, wait: .seconds(Int64(random.logUniform(1...20)) - 1),
+            worker: workerName(at: index), taskTypes: [Self.taskType],
+            limit: worker.slots, wait: .seconds(Int64(random.drawLogUniform(in: 1...20)) - 1),
             leaseDuration: worker.leaseDuration,
             heldLeases: worker.reportsHeldLeases ? leases(of: index).map(\.0) : nil)
         let free = worker.slots - worker.held.count
         // A worker that does not report its leases only sends requests when it has a free slot. Its leases last for the
         // requested duration.
         guard worker.reportsHeldLeases || free > 0 else {
-            world.after(.milliseconds(200)) { [self] in
+            world.schedule(after: .milliseconds(200)) { [self] in
                 if workers[index].requestNumber == worker.requestNumber { requestTasks(index) }
             }
             return
         }
         var sentRequest = request
         if !worker.reportsHeldLeases { sentRequest.limit = free }
-        world.nodes[node].call { [sentRequest] in
+        world.nodes[node].callService { [sentRequest] in
             await $0.workers.leaseTasks(sentRequest)
         } _: { [self] response in
             guard workers[index].requestNumber == worker.requestNumber, !workers[index].isDown else { return }
             handleLeaseResponse(response, index, from: node)
         }
-        world.after(request.wait + Self.requestTimeout) { [self] in
+        world.schedule(after: request.wait + Self.requestTimeout) { [self] in
             guard workers[index].requestNumber == worker.requestNumber, !workers[index].isDown else { return }
             switchToNextNode(index)
         }
@@ -150,18 +152,20 @@ final class SimulatedWorkers: @unchecked Sendable {
         workers[index].requestNumber += 1
         let request = workers[index].requestNumber
         workers[index].node = (workers[index].node + 1) % world.nodes.count
-        world.after(.milliseconds(100)) { [self] in if workers[index].requestNumber == request { requestTasks(index) } }
+        world.schedule(after: .milliseconds(100)) { [self] in
+            if workers[index].requestNumber == request { requestTasks(index) }
+        }
     }
 
     private func handleLeaseResponse(_ response: LeaseResponse?, _ index: Int, from node: Int) {
         // Simulate a lost response, whose tasks never start.
-        if !isHealed, workers[index].reportsHeldLeases, random.chance(3) { return switchToNextNode(index) }
+        if !isHealed, workers[index].reportsHeldLeases, random.drawBool(percent: 3) { return switchToNextNode(index) }
         guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(index) }
         for stopped in stopped { cancelTask(stopped.lease, index) }
         for task in tasks { startTask(task, index, from: node) }
         if tasks.isEmpty, stopped.isEmpty {
             let request = workers[index].requestNumber
-            world.after(.milliseconds(20)) { [self] in
+            world.schedule(after: .milliseconds(20)) { [self] in
                 if workers[index].requestNumber == request { requestTasks(index) }
             }
         } else {
@@ -176,7 +180,7 @@ final class SimulatedWorkers: @unchecked Sendable {
         let scenarioScript = scenarioTasks.first.map { HandlerScript(milliseconds: $0.milliseconds) }
         guard let script = scenarioScript ?? HandlerScript(task.spec.payload) else { return }
         let attempt = task.lease.attempt
-        let run = world.observations.recordStart(
+        let run = world.observations.recordRunStart(
             attempt.id, attempt.token, node: node, start: world.nodes[node].startCount, worker: index,
             checkpoint: task.checkpoint)
         if !scenarioTasks.isEmpty {
@@ -184,11 +188,11 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
         workers[index].held[task.lease] = HeldTask(run: run, script: script)
         let incarnation = workers[index].incarnation
-        world.after(.milliseconds(Int64(script.milliseconds))) { [self] in
+        world.schedule(after: .milliseconds(Int64(script.milliseconds))) { [self] in
             finishWhenResumed(task.lease, index, incarnation: incarnation)
         }
         guard script.savesCheckpoint else { return }
-        world.after(.milliseconds(Int64(script.milliseconds / 2))) { [self] in
+        world.schedule(after: .milliseconds(Int64(script.milliseconds / 2))) { [self] in
             saveCheckpoint(task.lease, index, incarnation: incarnation)
         }
     }
@@ -200,10 +204,10 @@ final class SimulatedWorkers: @unchecked Sendable {
             let held = workers[index].held[lease], !held.isFinished
         else { return }
         let update = AttemptUpdate(attempt: lease.attempt, checkpoint: world.observations.makeCheckpoint(for: held.run))
-        world.nodes[node].call {
+        world.nodes[node].callService {
             await $0.workers.reportProgress(update, for: lease)
         } _: { [self] response in
-            if response == .recorded { world.observations.recordSave(held.run) }
+            if response == .recorded { world.observations.recordCheckpointSaved(run: held.run) }
         }
     }
 
@@ -211,12 +215,13 @@ final class SimulatedWorkers: @unchecked Sendable {
     private func finishWhenResumed(_ lease: WorkerLease, _ index: Int, incarnation: Int) {
         guard workers[index].incarnation == incarnation, workers[index].held[lease]?.isFinished == false else { return }
         guard workers[index].isDown else { return finishTask(lease, index) }
-        world.after(.milliseconds(100)) { [self] in finishWhenResumed(lease, index, incarnation: incarnation) }
+        world.schedule(after: .milliseconds(100)) { [self] in finishWhenResumed(lease, index, incarnation: incarnation)
+        }
     }
 
     private func cancelTask(_ lease: WorkerLease, _ index: Int) {
         guard let held = workers[index].held[lease], !held.isFinished else { return }
-        world.observations.recordEnd(held.run, .cancelled)
+        world.observations.recordRunEnd(held.run, .cancelled)
         workers[index].held[lease]?.isFinished = true
         reportOutcome(lease, .released, index, at: workers[index].node, incarnation: workers[index].incarnation)
     }
@@ -227,18 +232,19 @@ final class SimulatedWorkers: @unchecked Sendable {
         let isFailing = lease.attempt.token.attempt <= held.script.failures
         let outcome: LeaseOutcome
         switch (world.observations.inputs[held.run]?.scenarioTasks.first, held.script.outcome) {
-        case (let scenarioTask?, _): outcome = scenarioTask.finish(held.run, world.observations)
+        case (let scenarioTask?, _): outcome = scenarioTask.finishRun(held.run, world.observations)
         case (nil, .completes) where !isFailing:
             outcome = .completed(held.script.result)
-            world.observations.recordEnd(held.run, .completed)
+            world.observations.recordRunEnd(held.run, .completed)
         case (nil, _):
             let isRetryable = held.script.outcome != .failsPermanently || isFailing
             outcome = .failed(TaskFailure(type: "scripted", message: "the script says so", isRetryable: isRetryable))
-            world.observations.recordEnd(held.run, .failed(isRetryable: isRetryable))
+            world.observations.recordRunEnd(held.run, .failed(isRetryable: isRetryable))
         }
         let worker = workers[index]
         // A combined request abandons the pending lease request and perhaps its response, so it counts as a fault.
-        if !isHealed, worker.reportsHeldLeases, !worker.isDown, world.nodes[worker.node].state == .up, random.chance(50)
+        if !isHealed, worker.reportsHeldLeases, !worker.isDown, world.nodes[worker.node].state == .up,
+            random.drawBool(percent: 50)
         {
             reportOutcomeAndLease(lease, outcome, index)
         } else {
@@ -251,9 +257,10 @@ final class SimulatedWorkers: @unchecked Sendable {
         workers[index].requestNumber += 1
         let worker = workers[index]
         let request = LeaseRequest(
-            worker: name(index), taskTypes: [Self.taskType], limit: worker.slots, leaseDuration: worker.leaseDuration,
+            worker: workerName(at: index), taskTypes: [Self.taskType], limit: worker.slots,
+            leaseDuration: worker.leaseDuration,
             heldLeases: leases(of: index).map(\.0).filter { $0 != lease })
-        world.nodes[worker.node].call {
+        world.nodes[worker.node].callService {
             await $0.workers.reportOutcomes([(lease, outcome)], andLease: request)
         } _: { [self] response in
             if case .settled? = response?.verdicts.first {
@@ -265,7 +272,7 @@ final class SimulatedWorkers: @unchecked Sendable {
             guard workers[index].requestNumber == worker.requestNumber else { return }
             handleLeaseResponse(response.map { .tasks($0.tasks, stopped: []) }, index, from: worker.node)
         }
-        world.after(Self.requestTimeout) { [self] in
+        world.schedule(after: Self.requestTimeout) { [self] in
             if workers[index].requestNumber == worker.requestNumber { switchToNextNode(index) }
         }
     }
@@ -277,12 +284,12 @@ final class SimulatedWorkers: @unchecked Sendable {
         guard workers[index].incarnation == incarnation else { return }
         let retry: @Sendable () -> Void = { [self] in
             let next = (node + 1) % world.nodes.count
-            world.after(.milliseconds(200)) { [self] in
+            world.schedule(after: .milliseconds(200)) { [self] in
                 reportOutcome(lease, outcome, index, at: next, incarnation: incarnation)
             }
         }
         guard world.nodes[node].state == .up, !workers[index].isDown else { return retry() }
-        world.nodes[node].call {
+        world.nodes[node].callService {
             await $0.workers.reportOutcomes([(lease, outcome)]).first
         } _: { [self] verdict in
             guard case .settled? = verdict else { return retry() }

@@ -54,6 +54,6 @@ private final class NoOpPeerDelegate: PeerDelegate {
     func received(message: Frame, from peer: NodeID) {}
     func linkUp(_ peer: NodeID, version: UInt16) {}
     func linkDown(_ peer: NodeID, _ reason: LinkEnd) {}
-    func processGone(_ peer: NodeID) {}
-    func peerEvent(_ event: PeerEvent) {}
+    func peerProcessExited(_ peer: NodeID) {}
+    func handlePeerEvent(_ event: PeerEvent) {}
 }

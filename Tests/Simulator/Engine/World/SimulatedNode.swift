@@ -156,7 +156,7 @@ package final class SimulatedNode: @unchecked Sendable {
             world.network.powerOn(index)
         }
         startCount += 1
-        world.timeline.trace.record(.start, node: index, at: world.now, UInt64(startCount))
+        world.timeline.trace.recordEvent(.start, node: index, at: world.now, UInt64(startCount))
         let process = VirtualProcess(
             timeline: world.timeline, clock: clock, index: index, stepCost: world.settings.stepCost, seed: random.next()
         )
@@ -300,7 +300,7 @@ package final class SimulatedNode: @unchecked Sendable {
     /// already down.
     package func crash(_ kind: CrashKind) {
         assertOutsideProcess()
-        world.timeline.trace.record(.crash, node: index, at: world.now, kind == .kill ? 0 : 1)
+        world.timeline.trace.recordEvent(.crash, node: index, at: world.now, kind == .kill ? 0 : 1)
         let wasUp = core != nil
         if wasUp { terminateProcess(.crashed(kind), keepsPower: kind == .kill) }
         guard kind == .powerLoss else { return }
@@ -332,7 +332,7 @@ package final class SimulatedNode: @unchecked Sendable {
         assertOutsideProcess()
         leaveTimeout = limit
         guard let process, let core else { return }
-        process.perform { core.cancelStopWait() }
+        process.enqueueOnSimulationThread { core.cancelStopWait() }
     }
 
     /// Replaces the contents of the node's key file. A paused process reads the file when it resumes.
@@ -340,7 +340,7 @@ package final class SimulatedNode: @unchecked Sendable {
         assertOutsideProcess()
         self.keys = keys
         guard let process, let core else { return }
-        process.perform { core.setKeys(.success(keys)) }
+        process.enqueueOnSimulationThread { core.setKeys(.success(keys)) }
     }
 
     /// Wipes the disk, after killing the process if it is running.
@@ -367,8 +367,8 @@ package final class SimulatedNode: @unchecked Sendable {
         process.markDying()
         world.network.handleProcessExit(on: index, isPowered: keepsPower)
         world.timeline.runInProcess(process, isOnLoop: true) { running.links.closeAllLinks() }
-        running.volume.detach(&random)
-        running.results.detach(&random)
+        running.volume.handleProcessExit(&random)
+        running.results.handleProcessExit(&random)
         running.registry?.detach()
         // Unwind the dying process without visible effects, by failing everything that its tasks wait for.
         core.cancelStopWait()
@@ -379,19 +379,19 @@ package final class SimulatedNode: @unchecked Sendable {
         leakedJobs += process.lostJobs
         running.nestedHandler.detachFromAPI()
         self.running = nil
-        for fail in pendingCalls.takeFailureHandlers() { world.after(.microseconds(200), fail) }
+        for fail in pendingCalls.takeFailureHandlers() { world.schedule(after: .microseconds(200), fail) }
     }
 
     // MARK: Clients and checkers
 
     /// Calls the node's service as the HTTP API would. `completion` is called once, from `World.run`. The value is nil
     /// if the node is down or exits before it responds, in which case the outcome of the call is unknown.
-    package func call<Value: Sendable>(
+    package func callService<Value: Sendable>(
         _ body: @escaping @Sendable (any ClusterService) async -> Value,
         _ completion: @escaping @Sendable (Value?) -> Void
     ) {
         guard let core, let process else {
-            world.after(.microseconds(200)) { completion(nil) }
+            world.schedule(after: .microseconds(200)) { completion(nil) }
             return
         }
         let number = pendingCalls.add { completion(nil) }
@@ -399,7 +399,7 @@ package final class SimulatedNode: @unchecked Sendable {
         Task.detached(executorPreference: process.poolExecutor) { [self] in
             let value = await body(service)
             guard self.process === process, process.isAlive, pendingCalls.remove(number) else { return }
-            world.after(.microseconds(50)) { completion(value) }
+            world.schedule(after: .microseconds(50)) { completion(value) }
         }
     }
 
@@ -415,7 +415,7 @@ package final class SimulatedNode: @unchecked Sendable {
 extension ClusterService {
     /// Runs a request and returns its response or error as a `Result`, because the checkers also check errors. The cast
     /// is needed because Swift does not infer a closure's thrown type.
-    package func result<Value>(of request: (any ClusterService) async throws -> Value) async -> Result<
+    package func captureResult<Value>(of request: (any ClusterService) async throws -> Value) async -> Result<
         Value, TaskLookupError
     > {
         do {

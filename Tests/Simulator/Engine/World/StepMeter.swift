@@ -11,25 +11,25 @@ enum StepMeter {
 
     private static let isInstalled: Bool = {
         _ = key
-        IterationCounter.listener = { count in StepMeter.setCount(StepMeter.count + count) }
+        IterationCounter.listener = { count in StepMeter.setStepCount(StepMeter.count + count) }
         return true
     }()
 
     static func install() { _ = isInstalled }
 
     private static var count: Int { Int(bitPattern: pthread_getspecific(key)) }
-    private static func setCount(_ count: Int) { pthread_setspecific(key, UnsafeRawPointer(bitPattern: count)) }
+    private static func setStepCount(_ count: Int) { pthread_setspecific(key, UnsafeRawPointer(bitPattern: count)) }
 
     /// Runs `body` without counting its visits, so that a checker's work is not charged to a node.
     static func withoutCounting<Value>(_ body: () -> Value) -> Value {
         let before = count
-        defer { setCount(before) }
+        defer { setStepCount(before) }
         return body()
     }
 
     /// Returns the count since the previous call, and resets the count.
-    static func takeCount() -> Int {
-        defer { setCount(0) }
+    static func takeStepCount() -> Int {
+        defer { setStepCount(0) }
         return count
     }
 }

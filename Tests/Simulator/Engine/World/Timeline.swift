@@ -98,13 +98,13 @@ package final class Timeline: @unchecked Sendable {
         }
         guard process.admitEvent(timer), let action = timer.takeAction() else { return }
         recordEvent(timer, node: process.index)
-        process.handle(timer.kind, action)
+        process.runEvent(timer.kind, action)
         afterEvent?()
     }
 
     private func recordEvent(_ timer: VirtualTimer, node: Int) {
         eventCount += 1
-        trace.record(timer.kind, node: node, at: now, timer.detail)
+        trace.recordEvent(timer.kind, node: node, at: now, timer.detail)
     }
 
     /// Runs `body` synchronously as code of `process`.

@@ -25,24 +25,24 @@ package struct Trace: Sendable {
     package init(_ output: TraceOutput) { self.output = output }
 
     @inline(__always)
-    mutating func mix(_ word: UInt64) {
+    mutating func mixIntoHash(_ word: UInt64) {
         hash = (hash ^ word) &* 0x9E37_79B9_7F4A_7C15
         hash ^= hash >> 29
     }
 
     @inline(__always)
-    mutating func record(_ kind: Kind, node: Int, at now: Instant, _ detail: UInt64 = 0) {
-        mix(UInt64(bitPattern: now.nanoseconds))
-        mix(UInt64(kind.rawValue) << 56 | UInt64(truncatingIfNeeded: node & 0xFF_FFFF) << 32 ^ detail)
-        if case .text = output { write("\(kind)", node: node, at: now, String(detail, radix: 16)) }
+    mutating func recordEvent(_ kind: Kind, node: Int, at now: Instant, _ detail: UInt64 = 0) {
+        mixIntoHash(UInt64(bitPattern: now.nanoseconds))
+        mixIntoHash(UInt64(kind.rawValue) << 56 | UInt64(truncatingIfNeeded: node & 0xFF_FFFF) << 32 ^ detail)
+        if case .text = output { writeTextLine("\(kind)", node: node, at: now, String(detail, radix: 16)) }
     }
 
     /// Writes a line to the text trace, without changing the hash.
     func logText(_ what: @autoclosure () -> String, node: Int, at now: Instant) {
-        if case .text = output { write(what(), node: node, at: now, "") }
+        if case .text = output { writeTextLine(what(), node: node, at: now, "") }
     }
 
-    private func write(_ what: String, node: Int, at now: Instant, _ detail: String) {
+    private func writeTextLine(_ what: String, node: Int, at now: Instant, _ detail: String) {
         let seconds = now.nanoseconds / 1_000_000_000
         let fraction = String(1_000_000_000 + now.nanoseconds % 1_000_000_000).dropFirst()
         let line = "\(seconds).\(fraction) \(node < 0 ? "-" : String(node)) \(what) \(detail)\n"

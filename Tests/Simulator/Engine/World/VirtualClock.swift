@@ -93,10 +93,10 @@ package final class VirtualClock: @unchecked Sendable {
         local = Int64.random(in: 1...1_000_000_000_000_000, using: &random)
     }
 
-    func fallAsleep() { asleepSince = timeline.now }
+    func suspendMachine() { asleepSince = timeline.now }
 
     /// Wakes the machine, and returns how long it slept in true time.
-    func wakeUp() -> Duration {
+    func resumeMachine() -> Duration {
         guard let since = asleepSince else { return .zero }
         let now = now
         asleepSince = nil

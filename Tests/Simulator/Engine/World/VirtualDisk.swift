@@ -152,11 +152,11 @@ package final class VirtualDisk: @unchecked Sendable {
 
     /// Simulates a power loss, which discards some or all unsynced changes.
     func losePower() {
-        loseUnsyncedNames()
+        loseUnsyncedDirectoryEntries()
         for number in contents.keys.sorted() { loseUnsyncedWrites(of: number) }
     }
 
-    private func loseUnsyncedNames() {
+    private func loseUnsyncedDirectoryEntries() {
         guard !nameChanges.isEmpty else { return }
         counters.unsyncedNames += nameChanges.count
         let isOrdered = random.next() & 3 != 0
@@ -234,7 +234,7 @@ package final class VirtualDisk: @unchecked Sendable {
             case .sync, .syncDirectory: settings.syncLatency
             case .create, .append, .truncate, .pad, .rewrite, .rename, .remove: settings.syncLatency / 10
             }
-        return base + random.exponential(settings.jitter)
+        return base + random.drawExponential(mean: settings.jitter)
     }
 
     func apply(_ operation: FileOperation) throws(SystemError) {
@@ -339,7 +339,7 @@ package final class VirtualDisk: @unchecked Sendable {
 
     /// Applies an operation that a process exit interrupted. A write may be applied in part; any other operation is
     /// applied fully or not at all.
-    func applyPart(of operation: FileOperation) {
+    func applyInterruptedOperation(_ operation: FileOperation) {
         switch operation {
         case .append(let name, let bytes):
             guard let number = names[name] else { return }

@@ -72,5 +72,5 @@ struct VirtualJobQueue {
         for job in turnEnd.takeAll() { jobs.append(.action(job)) }
     }
 
-    mutating func takeTurnEndJobs(_ phase: TurnPhase) -> [@Sendable () -> Void] { turnEnd.take(phase) }
+    mutating func takeTurnEndJobs(_ phase: TurnPhase) -> [@Sendable () -> Void] { turnEnd.takeJobs(of: phase) }
 }

@@ -17,13 +17,13 @@ extension VirtualProcess {
                 sleepers.add(sleeper, forKey: key)
                 let wait = clock.trueDuration(max(duration, .zero))
                 sleeper.timer = timeline.schedule(.handler, for: self, at: timeline.now + wait) {
-                    sleeper.wake(true)
+                    sleeper.wake(hasElapsed: true)
                 }
             }
         } onCancel: {
             guard isCancellable else { return }
             sleeper.isCancelled = true
-            sleeper.wake(false)
+            sleeper.wake(hasElapsed: false)
         }
         sleepers.remove(key)
         if !isDone { throw CancellationError() }
@@ -45,7 +45,7 @@ extension VirtualProcess {
 
         /// Makes every pending call throw, in call order so that the run stays deterministic.
         func interruptAll() {
-            for key in sleepers.keys.sorted() { sleepers[key]?.wake(false) }
+            for key in sleepers.keys.sorted() { sleepers[key]?.wake(hasElapsed: false) }
         }
 
         func removeAll() { sleepers = [:] }
@@ -57,7 +57,7 @@ extension VirtualProcess {
         var timer: VirtualTimer?
         var isCancelled = false
 
-        func wake(_ isDone: Bool) {
+        func wake(hasElapsed isDone: Bool) {
             timer?.cancel()
             timer = nil
             continuation?.resume(returning: isDone)

@@ -72,7 +72,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
         /// Blocks the loop for the cost of `steps`, and records an overrun if that takes longer than `threshold`.
         /// Returns false if steps take no time.
-        mutating func charge(steps: Int, at now: Instant, threshold: Duration?) -> Bool {
+        mutating func blockForStepCost(steps: Int, at now: Instant, threshold: Duration?) -> Bool {
             guard stepCost > .zero else { return false }
             let length = stepCost * steps
             busyUntil = max(busyUntil, now) + length
@@ -153,7 +153,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     }
 
     /// Enqueues a job like `execute`, for closures that stay on the simulation thread and need not be `Sendable`.
-    func perform(_ job: @escaping () -> Void) { enqueue(.action(job)) }
+    func enqueueOnSimulationThread(_ job: @escaping () -> Void) { enqueue(.action(job)) }
 
     /// Schedules a timer at the first whole millisecond of the process's clock after `delay`, plus up to 0.6 ms of
     /// jitter. All timers of one millisecond get the same jitter, so that they keep their order.
@@ -201,7 +201,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     func enqueue(_ job: UnownedJob, on place: ExecutorKind) {
         timeline.assertThread()
-        if running != 0, Self.identity(of: job) == running {
+        if running != 0, Self.jobAddress(of: job) == running {
             hop = (job, place)
         } else if isAlive, timeline.random.next() & 1 == 0 {
             let delay = Duration.nanoseconds(Int64(1000 + timeline.random.next() % 20_000))
@@ -212,7 +212,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     }
 
     /// Returns the job's address, which identifies its Swift task because the runtime reuses one job for each task.
-    private static func identity(of job: UnownedJob) -> UInt { unsafeBitCast(job, to: UInt.self) }
+    private static func jobAddress(of job: UnownedJob) -> UInt { unsafeBitCast(job, to: UInt.self) }
 
     private func enqueue(_ job: Job) {
         timeline.assertThread()
@@ -233,7 +233,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     /// Runs a Swift task, following its hops between executors, until the task finishes or suspends.
     private func run(_ job: UnownedJob, on place: ExecutorKind) {
         var next: (job: UnownedJob, place: ExecutorKind)? = (job, place)
-        running = Self.identity(of: job)
+        running = Self.jobAddress(of: job)
         while let (job, place) = next {
             timeline.runInProcess(self, isOnLoop: place != .pool) {
                 switch place {
@@ -252,9 +252,9 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// Delivers input to the process from an event that does not belong to the process. The input is parked if the
     /// process is paused, and dropped if the process has exited.
-    func deliver(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
+    func deliverInput(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
         switch state {
-        case .alive: handle(kind, action)
+        case .alive: runEvent(kind, action)
         case .paused:
             parked.addInput(VirtualTimer(kind, self, due: timeline.now, detail: 0, timeline: timeline, action))
         case .dying, .dead: break
@@ -285,19 +285,19 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     }
 
     /// Runs an event on the process's loop, and then runs the queued jobs unless the loop is yielding.
-    func handle(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
+    func runEvent(_ kind: Trace.Kind, _ action: @escaping () -> Void) {
         switch kind {
         case .slice:
             isYielding = false
             if isBusy { return yield(for: (load.busyUntil - timeline.now).nanoseconds) }
             reportOverrun()
         case .timer:
-            runMetered { timeline.runInProcess(self, isOnLoop: true, action) }
+            runAndChargeStepCost { timeline.runInProcess(self, isOnLoop: true, action) }
         default:
             if isYielding {
                 queue.append(.action(action))
             } else {
-                runMetered { timeline.runInProcess(self, isOnLoop: true, action) }
+                runAndChargeStepCost { timeline.runInProcess(self, isOnLoop: true, action) }
             }
         }
         if !isYielding { runTurn() }
@@ -306,13 +306,13 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     private var isBusy: Bool { load.busyUntil > timeline.now }
 
     /// Runs `work` on the loop, and then blocks the loop for `stepCost` per ledger task that the work visited.
-    private func runMetered(_ work: () -> Void) {
-        _ = StepMeter.takeCount()
+    private func runAndChargeStepCost(_ work: () -> Void) {
+        _ = StepMeter.takeStepCount()
         work()
-        let steps = StepMeter.takeCount()
+        let steps = StepMeter.takeStepCount()
         guard steps > 0, isAlive else { return }
         timeline.recordStepLength(steps, of: index)
-        guard load.charge(steps: steps, at: timeline.now, threshold: pauseObserver?.threshold) else { return }
+        guard load.blockForStepCost(steps: steps, at: timeline.now, threshold: pauseObserver?.threshold) else { return }
         yield(for: (load.busyUntil - timeline.now).nanoseconds)
     }
 
@@ -329,7 +329,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.runInProcess(self, isOnLoop: true) {
             while let job = queue.takeNext() {
                 jobCount += 1
-                runMetered { run(job) }
+                runAndChargeStepCost { run(job) }
                 if isYielding { break }
                 queue.enqueueDueTurnEndPhases(at: timeline.now)
                 precondition(
@@ -340,7 +340,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
                 }
             }
         }
-        timeline.trace.mix(UInt64(jobCount))
+        timeline.trace.mixIntoHash(UInt64(jobCount))
         queue.compact()
     }
 
@@ -356,17 +356,17 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         guard state == .alive else { return }
         state = .paused
         pausedAt = (timeline.now, kind)
-        if kind == .asleep { clock.fallAsleep() }
-        timeline.trace.record(.pause, node: index, at: timeline.now)
+        if kind == .asleep { clock.suspendMachine() }
+        timeline.trace.recordEvent(.pause, node: index, at: timeline.now)
     }
 
     func resume() {
         guard state == .paused, let (since, kind) = pausedAt else { return }
         state = .alive
         pausedAt = nil
-        timeline.trace.record(.resume, node: index, at: timeline.now)
+        timeline.trace.recordEvent(.resume, node: index, at: timeline.now)
         let length = timeline.now - since
-        if kind == .asleep { suspendedFor += clock.wakeUp() }
+        if kind == .asleep { suspendedFor += clock.resumeMachine() }
         // Add up to 100 ms, because the loop's last heartbeat preceded the pause.
         let gap = length + .nanoseconds(Int64(timeline.random.next() % 100_000_000))
         if let pauseObserver, gap > pauseObserver.threshold {
@@ -402,7 +402,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     /// process's disk, network and registry, which fail its pending requests.
     func markDying() {
         guard state == .alive || state == .paused else { return }
-        if case (_, .asleep)? = pausedAt { _ = clock.wakeUp() }
+        if case (_, .asleep)? = pausedAt { _ = clock.resumeMachine() }
         pausedAt = nil
         state = .dying
         pauseObserver = nil

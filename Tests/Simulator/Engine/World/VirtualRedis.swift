@@ -58,14 +58,14 @@ package final class VirtualRedis: @unchecked Sendable {
     }
 
     /// Simulates FLUSHALL. Connected clients notice the flush when they next probe the sentinel key.
-    package func flush() {
+    package func flushAll() {
         counters.flushes += 1
         clear()
         for client in clients { client.handleFlush() }
     }
 
     /// Evicts about half of the results, as a cache eviction policy would.
-    package func evict() {
+    package func evictRandomResults() {
         counters.flushes += 1
         for id in stored.keys.sorted() where random.next() & 1 == 0 {
             stored[id] = nil
@@ -122,14 +122,14 @@ package final class VirtualRedis: @unchecked Sendable {
     }
 
     func register(_ member: RegisteredMember, _ ttl: Duration) {
-        members[member.name] = (member, timeline.now + lifetime(ttl))
+        members[member.name] = (member, timeline.now + clampedTTL(ttl))
     }
 
     func unregister(_ member: RegisteredMember) {
         if members[member.name]?.entry == member { members[member.name] = nil }
     }
 
-    func listing(for cluster: ClusterID?) -> MemberListing {
+    func memberListing(for cluster: ClusterID?) -> MemberListing {
         var listing = MemberListing(members: [])
         for name in members.keys.sorted() {
             guard let (entry, until) = members[name], until > timeline.now else { continue }
@@ -145,11 +145,11 @@ package final class VirtualRedis: @unchecked Sendable {
     func claimFounder(_ candidate: ClusterID, _ ttl: Duration) -> FounderClaim {
         if let confirmedCluster { return FounderClaim(id: confirmedCluster, isConfirmed: true) }
         if let founder, founder.until > timeline.now { return FounderClaim(id: founder.id, isConfirmed: false) }
-        founder = (candidate, timeline.now + lifetime(ttl))
+        founder = (candidate, timeline.now + clampedTTL(ttl))
         return FounderClaim(id: candidate, isConfirmed: false)
     }
 
-    func confirm(_ id: ClusterID) -> ClusterID {
+    func confirmClusterID(_ id: ClusterID) -> ClusterID {
         if let confirmedCluster { return confirmedCluster }
         confirmedCluster = id
         return id
@@ -157,7 +157,7 @@ package final class VirtualRedis: @unchecked Sendable {
 
     func claimView(_ number: UInt64, _ node: NodeName, _ ttl: Duration) -> NodeName {
         if let claim = views[number], claim.until > timeline.now { return claim.node }
-        views[number] = (node, timeline.now + lifetime(ttl))
+        views[number] = (node, timeline.now + clampedTTL(ttl))
         counters.viewClaims += 1
         return node
     }
@@ -167,18 +167,18 @@ package final class VirtualRedis: @unchecked Sendable {
             if held.token > result.token { return .superseded }
             if held.token == result.token { return .present }
         }
-        stored[result.id] = (result.token, result.document, timeline.now + lifetime(result.ttl))
+        stored[result.id] = (result.token, result.document, timeline.now + clampedTTL(result.ttl))
         writes.append((result.id, result.token))
         counters.results += 1
         return .written
     }
 
-    func read(_ id: TaskID) -> [UInt8]? {
+    func readResult(_ id: TaskID) -> [UInt8]? {
         guard let held = stored[id], held.until > timeline.now else { return nil }
         return held.document
     }
 
-    private func lifetime(_ ttl: Duration) -> Duration { max(.milliseconds(1), ttl) }
+    private func clampedTTL(_ ttl: Duration) -> Duration { max(.milliseconds(1), ttl) }
 }
 
 /// Counts of the simulated Redis server's writes and faults, for reports.

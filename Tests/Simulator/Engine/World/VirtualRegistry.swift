@@ -105,13 +105,13 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         process.timeline.schedule(.registry, for: nil, node: node, at: process.timeline.now + greeting) { [self] in
             guard connection == self.connection, state == .connecting else { return }
             guard redis.isUp else {
-                return process.deliver(.registry) { [self] in
+                return process.deliverInput(.registry) { [self] in
                     guard connection == self.connection else { return }
                     backOff(after: .unavailable("cannot connect to Redis: connection refused"))
                 }
             }
             if redis.condition == .replica {
-                return process.deliver(.registry) { [self] in
+                return process.deliverInput(.registry) { [self] in
                     guard connection == self.connection else { return }
                     backOff(after: Self.readOnly)
                 }
@@ -160,7 +160,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         guard !pending.isEmpty || state != .stopped else { return }
         // A failed caller may retry immediately. That call must use neither this connection nor the next one.
         if state != .stopped { state = .backingOff }
-        process.perform { [self] in
+        process.enqueueOnSimulationThread { [self] in
             for call in pending {
                 if case .timedOut = error, call.deadline > now {
                     call.fail(.disconnected("the connection to Redis was given up: \(error)"))
@@ -233,14 +233,14 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     ) {
         switch state {
         case .open: break
-        case .stopped: return process.perform { completion(.failure(.stopped)) }
+        case .stopped: return process.enqueueOnSimulationThread { completion(.failure(.stopped)) }
         case .idle, .connecting, .backingOff:
             let error = RegistryError.unavailable("there is no connection to Redis: \(lastError)")
-            return process.perform { completion(.failure(error)) }
+            return process.enqueueOnSimulationThread { completion(.failure(error)) }
         }
         guard calls.count < Self.maxPendingCalls else {
             let error = RegistryError.overloaded("\(calls.count) commands wait for Redis: try again later")
-            return process.perform { completion(.failure(error)) }
+            return process.enqueueOnSimulationThread { completion(.failure(error)) }
         }
         lastCall += 1
         let number = lastCall
@@ -307,9 +307,9 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         send({ $0.unregister(member) }, completion)
     }
 
-    func members(_ completion: @escaping RegistryCompletion<MemberListing>) {
+    func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>) {
         let cluster = cluster
-        send(writes: false, { $0.listing(for: cluster) }, completion)
+        send(writes: false, { $0.memberListing(for: cluster) }, completion)
     }
 
     func claimFounder(
@@ -320,10 +320,10 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
 
     func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
         cluster = id
-        send({ $0.confirm(id) }, completion)
+        send({ $0.confirmClusterID(id) }, completion)
     }
 
-    func clusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) {
+    func fetchClusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) {
         send(writes: false, { $0.cluster }, completion)
     }
 
@@ -338,6 +338,6 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     }
 
     func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) {
-        send(writes: false, { $0.read(id) }, completion)
+        send(writes: false, { $0.readResult(id) }, completion)
     }
 }

@@ -79,7 +79,9 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void
     ) {
         guard !isDetached else {
-            return process.perform { completion(.failure(FileFailure(index: 0, error: Self.detachedError))) }
+            return process.enqueueOnSimulationThread {
+                completion(.failure(FileFailure(index: 0, error: Self.detachedError)))
+            }
         }
         lastNumber += 1
         batches.append(Batch(number: lastNumber, operations: operations, completion: completion))
@@ -93,12 +95,12 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         // The event belongs to no process, because the kernel finishes started I/O even if the process is paused.
         process.timeline.schedule(
             .disk, for: nil, node: process.index, at: batches[0].progress.ends.last ?? process.timeline.now,
-            detail: Self.digest(batch.operations)
+            detail: Self.traceHash(of: batch.operations)
         ) { [self] in
             guard !isDetached, batches.first?.number == batch.number else { return }
             let result = applyOperations(batch.operations)
             batches[0].progress.isApplied = true
-            process.deliver(.disk) { [self] in
+            process.deliverInput(.disk) { [self] in
                 guard !isDetached else { return }
                 batches.removeFirst()
                 startNextBatch()
@@ -128,11 +130,13 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     func replace(
         _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
     ) {
-        guard !isDetached else { return process.perform { completion(.failure(Self.detachedError)) } }
+        guard !isDetached else { return process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) } }
         guard var file = replacing[name] else { return write(name, bytes, [completion]) }
         var completions = file.next?.completions ?? []
         guard completions.count < Self.maxWaiters else {
-            return process.perform { completion(.failure(SystemError(operation: "write \(name)", code: EBUSY))) }
+            return process.enqueueOnSimulationThread {
+                completion(.failure(SystemError(operation: "write \(name)", code: EBUSY)))
+            }
         }
         completions.append(completion)
         file.next = (bytes, completions)
@@ -143,7 +147,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         _ name: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
     ) {
-        guard !isDetached else { return process.perform { completion(.failure(Self.detachedError)) } }
+        guard !isDetached else { return process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) } }
         lastNumber += 1
         let number = lastNumber
         loads[number] = completion
@@ -153,12 +157,12 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         ) { [self] in
             guard !isDetached else { return }
             let bytes = disk.contents(name).map { Array($0.dropFirst(offset).prefix(count)) }
-            process.deliver(.disk) { [self] in loads.removeValue(forKey: number)?(.success(bytes)) }
+            process.deliverInput(.disk) { [self] in loads.removeValue(forKey: number)?(.success(bytes)) }
         }
     }
 
     func freeBytes(completion: @escaping @Sendable (Int?) -> Void) {
-        process.perform { [disk] in completion(max(0, disk.settings.capacity - disk.usedBytes)) }
+        process.enqueueOnSimulationThread { [disk] in completion(max(0, disk.settings.capacity - disk.usedBytes)) }
     }
 
     private func write(
@@ -172,13 +176,13 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             operations: operations, completions: completions, number: number, progress: progress)
         process.timeline.schedule(
             .disk, for: nil, node: process.index, at: progress.ends.last ?? process.timeline.now,
-            detail: Self.digest(operations)
+            detail: Self.traceHash(of: operations)
         ) { [self] in
             guard !isDetached, replacing[name]?.number == number else { return }
             let result = applyOperations(operations).mapError(\.error)
             if case .failure = result { disk.removeTemporaryFile(for: name) }
             replacing[name]?.progress.isApplied = true
-            process.deliver(.disk) { [self] in
+            process.deliverInput(.disk) { [self] in
                 guard !isDetached else { return }
                 let next = replacing.removeValue(forKey: name)?.next
                 if let next { write(name, next.bytes, next.completions) }
@@ -188,7 +192,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     }
 
     /// Returns a hash of the operations' kinds and lengths, for the trace.
-    private static func digest(_ operations: [FileOperation]) -> UInt64 {
+    private static func traceHash(of operations: [FileOperation]) -> UInt64 {
         operations.reduce(UInt64(operations.count)) { digest, operation in
             switch operation {
             case .append(_, let bytes): digest &* 31 &+ UInt64(bytes.count)
@@ -205,7 +209,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
 
     /// Handles the exit of the process: applies a prefix of the operations in progress, and fails all pending
     /// completions.
-    func detach(_ random: inout SeededGenerator) {
+    func handleProcessExit(_ random: inout SeededGenerator) {
         guard !isDetached else { return }
         isDetached = true
         let names = replacing.keys.sorted()
@@ -214,16 +218,18 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             if let file = replacing[name] { applyRandomPrefix(file.operations, file.progress, &random) }
         }
         for batch in batches {
-            process.perform { batch.completion(.failure(FileFailure(index: 0, error: Self.detachedError))) }
+            process.enqueueOnSimulationThread {
+                batch.completion(.failure(FileFailure(index: 0, error: Self.detachedError)))
+            }
         }
         for name in names {
             guard let file = replacing[name] else { continue }
             for completion in file.completions + (file.next?.completions ?? []) {
-                process.perform { completion(.failure(Self.detachedError)) }
+                process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) }
             }
         }
         for (_, completion) in loads.sorted(by: { $0.key < $1.key }) {
-            process.perform { completion(.failure(Self.detachedError)) }
+            process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) }
         }
         batches = []
         replacing = [:]
@@ -237,10 +243,10 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         guard !progress.isApplied else { return }
         let now = process.timeline.now
         let whole =
-            random.chance(0.5)
+            random.drawBool(probability: 0.5)
             ? progress.ends.count { $0 <= now } : Int(random.next() % UInt64(operations.count + 1))
         for (index, operation) in operations.enumerated().prefix(whole + 1) {
-            if index == whole { return disk.applyPart(of: operation) }
+            if index == whole { return disk.applyInterruptedOperation(operation) }
             // An error stops the remaining operations.
             guard (try? disk.apply(operation)) != nil else { return }  // Dropped: the caller is dead.
         }

@@ -63,7 +63,7 @@ package final class World: @unchecked Sendable {
     /// Schedules `action` to be called from `run` after `delay`. Pauses and crashes of nodes do not affect the action,
     /// so this method suits clients and faults.
     @discardableResult
-    package func after(_ delay: Duration, _ action: @escaping () -> Void) -> VirtualTimer {
+    package func schedule(after delay: Duration, _ action: @escaping () -> Void) -> VirtualTimer {
         timeline.schedule(after: delay, action)
     }
 

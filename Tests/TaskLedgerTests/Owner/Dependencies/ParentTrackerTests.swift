@@ -9,9 +9,9 @@ import Testing
 
     private func makeTrackerAfterFirstPoll() -> ParentTracker {
         var tracker = ParentTracker()
-        tracker.add([Sample.task(2)], of: parent)
-        tracker.add([Sample.task(3)], of: parent)
-        #expect(tracker.takeDue(at: now)?.children == [Sample.task(2), Sample.task(3)])
+        tracker.addChildren([Sample.task(2)], of: parent)
+        tracker.addChildren([Sample.task(3)], of: parent)
+        #expect(tracker.takeNextDuePoll(at: now)?.children == [Sample.task(2), Sample.task(3)])
         tracker.scheduleNextPoll(parent, at: now)
         #expect(!tracker.hasDuePolls(at: now))
         return tracker
@@ -20,8 +20,8 @@ import Testing
     @Test func earlierPollReplacesTheScheduledPoll() {
         var tracker = makeTrackerAfterFirstPoll()
         tracker.handleLocalOutcome(parent)
-        #expect(tracker.takeDue(at: now)?.parent == parent)
-        #expect(tracker.takeDue(at: now + Limits.parentPollInterval) == nil)
+        #expect(tracker.takeNextDuePoll(at: now)?.parent == parent)
+        #expect(tracker.takeNextDuePoll(at: now + Limits.parentPollInterval) == nil)
     }
 
     @Test(arguments: [false, true]) func rescanPollsImmediatelyUnlessTheParentWasNotFound(isUnknown: Bool) {

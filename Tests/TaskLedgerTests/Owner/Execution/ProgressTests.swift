@@ -31,7 +31,7 @@ import Testing
         #expect(
             Self.sendUpdate(harness, first, 0.5, "[1]") == .recorded
                 && Self.sendUpdate(harness, first, nil, "[2]") == .recorded)
-        let shown = try #require(harness.task(id).map { harness.owner.withProgress($0) })
+        let shown = try #require(harness.task(id).map { harness.owner.recordWithLatestProgress($0) })
         #expect(shown.progress?.thousandths == 500 && shown.checkpoint == Array("[2]".utf8))
         #expect(shown.lease?.isStarted == true)
 
@@ -42,7 +42,8 @@ import Testing
         #expect(Self.sendUpdate(harness, first, 0.9, "[3]") == .stop(.lost))
         #expect(Self.sendUpdate(harness, second, nil, nil, by: Sample.me) == .stop(.lost))
         let record = try #require(harness.task(id))
-        #expect(record.checkpoint == Array("[2]".utf8) && harness.owner.withProgress(record).progress == nil)
+        #expect(
+            record.checkpoint == Array("[2]".utf8) && harness.owner.recordWithLatestProgress(record).progress == nil)
         #expect(Self.sendUpdate(harness, second, nil, "") == .recorded && harness.owner.task(id)?.checkpoint == [])
     }
 
@@ -75,7 +76,7 @@ import Testing
             #expect(Self.sendUpdate(harness, attempt, nil, checkpoint) == .recorded)
             let record = try #require(harness.task(id))
             let lease = try #require(record.lease)
-            harness.owner.interrupt(record, lease, isBlamed: true, in: 0, timestamp: Sample.timestamp)
+            harness.owner.interruptAttempt(record, lease, isBlamed: true, in: 0, timestamp: Sample.timestamp)
         }
         for page in 1...20 { try interruptAttempt(saving: "[\(page)]") }
         #expect(harness.status(id) == .pending)

@@ -6,7 +6,7 @@ import Testing
 @Suite struct SlotCounterTests {
     @Test func reservedSlotIsNotFreeEvenWhenIdle() {
         var slots = SlotCounter(count: 2)
-        slots.occupy(isReserved: true)
+        slots.occupySlot(isReserved: true)
         slots.setIdleCount(0)
         #expect(slots.free == 0)
         slots.setIdleCount(2)

@@ -17,7 +17,7 @@ import Testing
     }
 
     static func deliveries(_ harness: OwnerHarness) -> [TaskRecord] {
-        let state = harness.owner.copy(of: Sample.ledger)?.state
+        let state = harness.owner.ledgerCopy(of: Sample.ledger)?.state
         return (state?.sortedIDs ?? []).compactMap { state?[$0] }.filter(\.spec.isDelivery)
     }
 

@@ -86,7 +86,7 @@ import Testing
         #expect(cause.cause == "card expired" && cause.version == nil && cause.trace == Self.traceback)
         #expect(cause.location?.text == "shop/pay.py:88 in charge")
         #expect(
-            cause.group(of: "pay") == parseCause(Self.apusFormat).group(of: "pay"),
+            cause.errorGroupID(forTaskType: "pay") == parseCause(Self.apusFormat).errorGroupID(forTaskType: "pay"),
             "a newer library version creates no new group"
         )
         let installed = parseCause(Self.traceback.replacing("/srv/app/", with: "/srv/venv/site-packages/"))
@@ -178,7 +178,7 @@ import Testing
 
     @Test func sameErrorKeepsItsGroupIDAcrossDeployments() {
         func groupID(_ text: String, _ type: String = "E", of taskType: String = "pay") -> ErrorGroupID {
-            parseCause(text, type: type).group(of: taskType)
+            parseCause(text, type: type).errorGroupID(forTaskType: taskType)
         }
         let text = "no order 17\n  at shop/pay.py:88 in charge, shop 42"
         #expect(groupID(text) == groupID("no order 4711\n  at /other/shop/pay.py:91 in charge, shop 43"))
@@ -205,7 +205,7 @@ import Testing
             for part in [cause.location?.file, cause.location?.function, cause.version].compactMap(\.self) {
                 #expect(part.utf8.count <= Limits.errorLocationBytes && !part.utf8.contains(10), "\(text)")
             }
-            #expect(ErrorGroupID(cause.group(of: "pay").description) != nil)
+            #expect(ErrorGroupID(cause.errorGroupID(forTaskType: "pay").description) != nil)
             return cause.location != nil
         }
         #expect(withLocationCount > 0 && withLocationCount < Mutator.rounds(2000))

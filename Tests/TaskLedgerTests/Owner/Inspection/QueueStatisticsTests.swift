@@ -7,7 +7,7 @@ import Testing
     @Test func statisticsCoverTheLastMinute() {
         let begin = Sample.instant(0)
         var meter = QueueMeter(start: begin, empty: QueueStatistics())
-        for second in 0..<300 { meter.record(at: begin + .seconds(second)) { $0.arrivals += 1 } }
+        for second in 0..<300 { meter.updateCurrentBucket(at: begin + .seconds(second)) { $0.arrivals += 1 } }
         let statistics = QueueStatistics(meter.snapshot(at: begin + .seconds(299)))
         #expect(statistics.span == .seconds(59))
         #expect((58...61).contains(statistics.arrivals), "\(statistics.arrivals)")
@@ -27,7 +27,7 @@ import Testing
         _ = try harness.submit(makeSpec(), makeSpec())
         _ = try harness.submit(makeSpec(1000))
         harness.now += .milliseconds(400)
-        #expect(harness.owner.oldestAge(of: "mail", at: harness.now) == .milliseconds(400))
+        #expect(harness.owner.oldestReadyTaskAge(inQueue: "mail", at: harness.now) == .milliseconds(400))
         let start = try #require(harness.runTurn().starts.first)
         harness.reportOutcome(start.attempt, .completed([]))
         harness.now += .milliseconds(1600)
@@ -47,7 +47,7 @@ import Testing
         let middle = try #require(statistics.waits.quantile(0.5))
         #expect(abs(middle.secondsValue - 1) < 0.07)
         #expect(harness.owner.statistics(of: "other", at: harness.now) == nil)
-        #expect(harness.owner.oldestAge(of: "mail", at: harness.now) == nil)
+        #expect(harness.owner.oldestReadyTaskAge(inQueue: "mail", at: harness.now) == nil)
     }
 
     /// A stolen task counts as waiting until it starts on the thief.

@@ -37,7 +37,9 @@ import Testing
         _ search: TaskSearch, in harness: OwnerHarness, type: String? = nil
     ) -> (search: TaskSearch, found: [UInt64]) {
         var search = search
-        while !harness.owner.inspector.search(&search, select: { type == nil || $0.spec.type == type ? $0 : nil }) {}
+        while !harness.owner.inspector.advanceTaskSearch(
+            &search, select: { type == nil || $0.spec.type == type ? $0 : nil })
+        {}
         return (search, search.tasks.map(\.id.low))
     }
 
@@ -122,7 +124,8 @@ import Testing
         _ = try harness.submit(TaskOwnerTests.makeSpec(), TaskOwnerTests.makeSpec())
         func runSearch(_ search: DeadLetterSearch, _ message: String? = nil) -> [TaskID] {
             var search = search
-            while !harness.owner.inspector.search(&search, where: { message == nil || $0.failure?.message == message })
+            while !harness.owner.inspector.advanceDeadLetterSearch(
+                &search, where: { message == nil || $0.failure?.message == message })
             {}
             return search.tasks.map(\.id)
         }

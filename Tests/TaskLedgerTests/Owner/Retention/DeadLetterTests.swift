@@ -24,7 +24,7 @@ import Testing
     ) {
         var progress = TaskOwner.BulkChangeProgress()
         while !progress.isComplete {
-            harness.owner.changeDeadLetters(
+            harness.owner.retryOrPurgeDeadLetters(
                 &progress, isPurge: isPurge, at: harness.now, timestamp: Sample.timestamp, request: { 4 }
             ) {
                 type == nil || $0.spec.type == type

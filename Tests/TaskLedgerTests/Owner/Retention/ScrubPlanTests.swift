@@ -14,22 +14,22 @@ import Testing
         let all = (1...3).map(Self.resultID)
         var plan = ScrubPlan(every: .seconds(240), at: .zero)
         #expect(
-            plan.nextResult(at: Self.instant(seconds: 9)) { all } == nil, "a starting node does not scrub")
+            plan.nextResultToVerify(at: Self.instant(seconds: 9)) { all } == nil, "a starting node does not scrub")
         var seen: [ResultID] = []
-        while let id = plan.nextResult(at: Self.instant(seconds: 10), among: { all }) { seen.append(id) }
+        while let id = plan.nextResultToVerify(at: Self.instant(seconds: 10), among: { all }) { seen.append(id) }
         #expect(seen == all)
-        #expect(plan.nextResult(at: Self.instant(seconds: 249)) { all } == nil)
-        #expect(plan.nextResult(at: Self.instant(seconds: 250)) { all } == all[0])
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 249)) { all } == nil)
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 250)) { all } == all[0])
     }
 
     @Test func slowPassFinishesBeforeTheNextPassStarts() {
         let all = (1...3).map(Self.resultID)
         var plan = ScrubPlan(every: .seconds(240), at: .zero)
-        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[0])
-        #expect(plan.nextResult(at: Self.instant(seconds: 255)) { [] } == all[1])
-        #expect(plan.nextResult(at: Self.instant(seconds: 600)) { [] } == all[2])
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == all[0])
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 255)) { [] } == all[1])
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 600)) { [] } == all[2])
         #expect(
-            plan.nextResult(at: Self.instant(seconds: 600)) { all } == all[0],
+            plan.nextResultToVerify(at: Self.instant(seconds: 600)) { all } == all[0],
             "the next scrub is due and starts immediately"
         )
     }
@@ -40,21 +40,21 @@ import Testing
         var plan = ScrubPlan(every: .seconds(240), at: .zero)
         plan.markSuspect(suspect)
         plan.markSuspect(suspect)
-        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == suspect)
-        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[0])
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == suspect)
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == all[0])
         plan.markSuspect(all[1])
-        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1])
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == all[1])
         #expect(
-            plan.nextResult(at: Self.instant(seconds: 10)) { all } == all[1],
+            plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == all[1],
             "the result keeps its position in the pass")
-        #expect(plan.nextResult(at: Self.instant(seconds: 10)) { all } == nil)
+        #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == nil)
     }
 
     @Test func suspectResultsAreLimitedInNumber() {
         var plan = ScrubPlan(every: .seconds(240), at: .zero)
         for number in 1...UInt64(Limits.suspectResults + 5) { plan.markSuspect(Self.resultID(number)) }
         var count = 0
-        while plan.nextResult(at: .zero, among: { [] }) != nil { count += 1 }
+        while plan.nextResultToVerify(at: .zero, among: { [] }) != nil { count += 1 }
         #expect(count == Limits.suspectResults)
     }
 }

@@ -33,13 +33,13 @@ import Testing
     @Test func retryAfterIsDerivedFromTheDrainRate() throws {
         let harness = OwnerHarness(slots: 1, maxQueued: 3, hasRegistry: false)
         let spec = TaskOwnerTests.makeSpec()
-        #expect(harness.owner.retryAfter([spec]) == 1, "there is capacity")
+        #expect(harness.owner.secondsUntilCapacity(for: [spec]) == 1, "there is capacity")
         _ = try harness.submit(spec, spec, spec)
-        #expect(harness.owner.retryAfter([spec]) == 1, "nothing is known yet")
+        #expect(harness.owner.secondsUntilCapacity(for: [spec]) == 1, "nothing is known yet")
         harness.owner.sampleDrainRate(at: harness.now)
         harness.now = harness.now + .seconds(8)
         harness.owner.sampleDrainRate(at: harness.now)
-        #expect(harness.owner.retryAfter([spec]) == Limits.retryAfterSeconds, "no task finishes")
+        #expect(harness.owner.secondsUntilCapacity(for: [spec]) == Limits.retryAfterSeconds, "no task finishes")
         harness.now = harness.now + .seconds(8)
         // Two tasks finish within the 16 seconds that the window covers.
         for _ in 0..<2 {
@@ -50,21 +50,23 @@ import Testing
         }
         harness.owner.sampleDrainRate(at: harness.now)
         _ = try harness.submit(spec, spec)
-        #expect(harness.owner.retryAfter([spec]) == 8)
+        #expect(harness.owner.secondsUntilCapacity(for: [spec]) == 8)
     }
 
     @Test(arguments: [(0, 1, 60), (1, 10, 10), (5, 1, 1), (0.5, 4, 8), (0.01, 9, 60)])
     func timeToDrainIsRoundedUpAndClamped(rate: Double, count: Double, seconds: Int) {
         var drain = DrainRate()
         #expect(drain.secondsToDrain(count) == 1)
-        drain.addSample(0, at: .zero)
-        drain.addSample(UInt64(rate * 1000), at: .zero + .seconds(1000))
+        drain.addSample(finishedCount: 0, at: .zero)
+        drain.addSample(finishedCount: UInt64(rate * 1000), at: .zero + .seconds(1000))
         #expect(drain.secondsToDrain(count) == seconds)
     }
 
     @Test func drainRateIgnoresSamplesOutsideItsWindow() {
         var drain = DrainRate()
-        for second in 0...100 { drain.addSample(UInt64(second < 50 ? second * 10 : 500), at: .zero + .seconds(second)) }
+        for second in 0...100 {
+            drain.addSample(finishedCount: UInt64(second < 50 ? second * 10 : 500), at: .zero + .seconds(second))
+        }
         #expect(drain.perSecond == 0)
     }
 

@@ -229,7 +229,7 @@ import Testing
     /// Expired keys must be pruned to free capacity, even though no key has been bound since they expired.
     @Test func fullKeyTableAcceptsNewKeysAfterOldKeysExpire() throws {
         var settings = TaskOwner.Settings(slots: 1)
-        settings.maxKeyBytes = 2 * KeyBindings.cost(of: .key(""))
+        settings.maxKeyBytes = 2 * KeyBindings.estimatedBytes(of: .key(""))
         let harness = OwnerHarness()
         harness.owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         harness.install(view: 2, shards: Self.allShards)
@@ -242,9 +242,9 @@ import Testing
         #expect(try harness.submitKeyed(Self.makeSpec(key: "1"), id: Sample.task(3)) == [.repeated(Sample.task(1))])
         #expect(try harness.submitKeyed(Self.makeSpec(order: "o"), id: Sample.task(4)) == [.accepted(Sample.task(4))])
         harness.now += .seconds(31)
-        #expect(harness.owner.retryAfterKeys(of: Sample.ledger, at: harness.now) == 30)
+        #expect(harness.owner.secondsUntilKeyCapacity(in: Sample.ledger, at: harness.now) == 30)
         harness.now += .seconds(31)
-        #expect(harness.owner.retryAfterKeys(of: Sample.ledger, at: harness.now) == 1)
+        #expect(harness.owner.secondsUntilKeyCapacity(in: Sample.ledger, at: harness.now) == 1)
         #expect(try harness.submitKeyed(Self.makeSpec(key: "3"), id: Sample.task(3)) == [.accepted(Sample.task(3))])
     }
 }

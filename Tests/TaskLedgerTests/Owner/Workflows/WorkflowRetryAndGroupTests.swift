@@ -172,7 +172,7 @@ import Testing
         #expect(items.count > 3)
         for item in items {
             let tail = item.events.map { LedgerEntry(position: copy.last, event: $0) }
-            successor.node.owner.adopt(
+            successor.node.owner.adoptDivergedEntries(
                 tail, into: Sample.ledger, from: (LedgerID(77), Sample.timestamp), at: successor.node.now,
                 effects: &successor.node.effects)
             successor.node.commitPendingEntries()

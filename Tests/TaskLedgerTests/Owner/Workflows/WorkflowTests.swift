@@ -256,7 +256,8 @@ struct WorkflowTests {
         let step = try #require(harness.refs["a"])
         spec.workflow = WorkflowPart(workflow: harness.root, ref: "a", role: .compensation(step))
         let entry = LedgerEntry(position: Sample.position(1, 99), event: .accepted(Sample.acceptance(77, spec)))
-        harness.node.owner.adopt([entry], into: Sample.ledger, at: harness.node.now, effects: &harness.node.effects)
+        harness.node.owner.adoptDivergedEntries(
+            [entry], into: Sample.ledger, at: harness.node.now, effects: &harness.node.effects)
         #expect(harness.node.owner.task(Sample.task(77)) == nil)
     }
 

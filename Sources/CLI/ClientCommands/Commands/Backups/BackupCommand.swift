@@ -50,7 +50,7 @@ struct BackupCommand: AsyncParsableCommand {
         let counts = [
             "tasks": tasks, "workflows": workflows, "keys": keys, "settings": settings, "missing_results": missing,
         ]
-        let summary = JSONWriter.bytes(of: counts)
+        let summary = JSONWriter.encodedBytes(of: counts)
         // The summary must not end up inside the backup.
         if usesStandardOutput {
             printToStandardError(String(decoding: summary, as: UTF8.self))
@@ -101,14 +101,14 @@ struct RetryingClient {
         _ method: HTTPRequest.Method, _ path: String, body: [UInt8]? = nil
     ) async throws -> ClusterClient.Response {
         // Fail immediately if the cluster is unreachable from the start.
-        if node == nil { node = try await cluster.reachableNode() }
+        if node == nil { node = try await cluster.findReachableNodeURL() }
         let deadline = ContinuousClock.now + Limits.backupRetryTimeout
         var isRetry = false
         while true {
             var failure: CommandFailure
             var isTransient = true
             do {
-                if isRetry { node = try await cluster.reachableNode() }
+                if isRetry { node = try await cluster.findReachableNodeURL() }
                 let response = try await ClusterClient.send(
                     method, path, to: node ?? "", body: body, timeout: .seconds(30))
                 if response.status == 200 { return response }

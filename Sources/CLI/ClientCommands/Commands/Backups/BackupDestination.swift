@@ -44,7 +44,7 @@ enum BackupDestination {
     {
         let target = resolveSymbolicLinks(path)
         let temporary = "\(target).\(getpid()).tmp"
-        removeOnSignal(temporary)
+        removeFileOnSignal(temporary)
         let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { throw writeError(target) }
         defer { unlink(temporary) }
@@ -73,7 +73,7 @@ enum BackupDestination {
         return path
     }
 
-    private static func removeOnSignal(_ path: String) {
+    private static func removeFileOnSignal(_ path: String) {
         temporaryPath = strdup(path)
         for number in fatalSignals {
             let previous = signal(number) { number in

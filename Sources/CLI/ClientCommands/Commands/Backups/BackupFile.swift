@@ -87,7 +87,7 @@ struct BackupFile {
     ///
     /// - Returns: The end line.
     @discardableResult func verifyIntegrity() throws(CommandFailure) -> ControlLine {
-        func failure(_ reason: String) -> CommandFailure {
+        func invalidBackupError(_ reason: String) -> CommandFailure {
             CommandFailure("\(path) \(reason); nothing was changed" + (syntaxError.map { "\n\($0)" } ?? ""))
         }
         var checksum = BackupChecksum()
@@ -97,11 +97,11 @@ struct BackupFile {
             last = part
         }
         guard let end = ControlLine(lastLineOf: last[...]), end.kind == "end" else {
-            throw failure("is truncated or is not an Apus backup")
+            throw invalidBackupError("is truncated or is not an Apus backup")
         }
         checksum.update(last[..<ControlLine.startOfLastLine(in: last[...])])
         guard checksum.value == end.crc32 else {
-            throw failure("is damaged or was edited (checksum mismatch)")
+            throw invalidBackupError("is damaged or was edited (checksum mismatch)")
         }
         return end
     }

@@ -22,7 +22,7 @@ struct BackupSummary: Encodable {
         var (contents, line) = (BackupContents(), 1)
         for part in file.parts {
             do {
-                try decoder.add(part, firstLine: line, to: &contents)
+                try decoder.decodeAndCount(part, firstLine: line, to: &contents)
             } catch {
                 guard case .invalid(let location, let reason) = error else {
                     throw CommandFailure("\(file.path): \(error)")
@@ -35,7 +35,7 @@ struct BackupSummary: Encodable {
         self.contents = contents
     }
 
-    func lines(terminal: Terminal) -> [String] {
+    func renderLines(terminal: Terminal) -> [String] {
         let tasks = contents.tasks.values.flatMap(\.values).reduce(0, +)
         var lines = [
             "Valid backup of cluster \(cluster ?? "?"), started at \(startedAt ?? "?"). Nothing was changed.",
@@ -53,6 +53,6 @@ struct BackupSummary: Encodable {
             rows: contents.tasks.sorted { $0.key < $1.key }.map { queue, counts in
                 [Table.Cell(queue)] + statuses.map { Table.Cell(String(counts[$0] ?? 0)) }
             })
-        return lines + [""] + table.lines(width: nil, terminal: terminal)
+        return lines + [""] + table.renderLines(width: nil, terminal: terminal)
     }
 }

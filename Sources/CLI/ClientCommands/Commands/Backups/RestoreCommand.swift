@@ -37,7 +37,7 @@ struct RestoreCommand<LineDecoder: BackupDecoder>: AsyncParsableCommand {
         if backup.hasCRLF { printNote("\(backup.path) has CRLF line endings, which are read as LF") }
         if dryRun {
             let summary = try BackupSummary(verifying: backup, with: LineDecoder.self)
-            return options.json ? try printSortedJSON(summary) : printOutput(summary.lines(terminal: .output))
+            return options.json ? try printSortedJSON(summary) : printOutput(summary.renderLines(terminal: .output))
         }
         try backup.verifyIntegrity()
         let flags = [("paused", paused), ("keep_settings", keepSettings), ("foreign", foreign)]
@@ -141,7 +141,7 @@ private func importParts(
     let path = "/api/import" + (query.isEmpty ? "" : "?" + query.joined(separator: "&"))
     for part in parts {
         do {
-            report.add(try await nodes.sendWithRetry(.post, path, body: part).document(as: RestoreReport.self))
+            report.add(try await nodes.sendWithRetry(.post, path, body: part).decodeSuccessBody(as: RestoreReport.self))
         } catch var failure as CommandFailure {
             failure.message = "\(file.path): \(failure.message)"
             if report.tasks > 0 || report.settings > 0 {

@@ -61,10 +61,10 @@ struct DrainCommand: AsyncParsableCommand {
     private func waitUntilDrained(_ name: String, _ client: ClusterClient) async throws {
         let progress = ProgressLine()
         while true {
-            let cluster = try await client.firstResponse("/api/cluster", within: Self.requestTimeout) {
+            let cluster = try await client.fetchFirstAcceptableResponse("/api/cluster", within: Self.requestTimeout) {
                 $0.status == 200
             }
-            .document(as: ClusterDocument.self)
+            .decodeSuccessBody(as: ClusterDocument.self)
             guard let remaining = try Self.remainingWork(of: name, in: cluster) else { break }
             if !options.json { await progress.show("Waiting for \(name): \(remaining)") }
             try await Task.sleep(for: .milliseconds(200))

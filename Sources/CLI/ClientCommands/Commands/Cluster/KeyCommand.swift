@@ -51,7 +51,7 @@ struct KeyCommand: AsyncParsableCommand {
                 return [Table.Cell(member.name), Table.Cell(keys)]
             }
             let lines =
-                [KeyCommand.keyPolicyLine(document), ""] + table.lines(width: nil, terminal: .output) + [
+                [KeyCommand.keyPolicyLine(document), ""] + table.renderLines(width: nil, terminal: .output) + [
                     "", KeyCommand.adviceLine(document),
                 ]
             options.printResponse(response, orLines: lines)

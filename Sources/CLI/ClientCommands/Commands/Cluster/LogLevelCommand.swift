@@ -38,7 +38,7 @@ struct LogLevelCommand: AsyncParsableCommand {
             }
             fields["for"] = .number(duration.secondsValue)
         }
-        return JSONWriter.bytes(of: JSONValue.object(fields))
+        return JSONWriter.encodedBytes(of: JSONValue.object(fields))
     }
 
     static func confirmationMessage(_ document: LogLevelDocument) -> String {

@@ -25,11 +25,14 @@ struct NodesCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            let members = try await client.makeClient().firstResponse("/api/cluster") { $0.status == 200 }
-                .document(as: ClusterDocument.self).members
+            let members = try await client.makeClient().fetchFirstAcceptableResponse("/api/cluster") {
+                $0.status == 200
+            }
+            .decodeSuccessBody(as: ClusterDocument.self).members
             if json { return try printJSON(encoding: Document(nodes: members)) }
             printOutput(
-                MemberTable(members: members, isWide: wide).lines(width: Terminal.output.columns, terminal: .output))
+                MemberTable(members: members, isWide: wide).renderLines(
+                    width: Terminal.output.columns, terminal: .output))
         }
     }
 

@@ -30,7 +30,7 @@ struct RecoverCommand: AsyncParsableCommand {
 
     func run() async throws {
         let nodes = try client.makeClient()
-        let (report, body, url) = try await fetchBestReport(nodes)
+        let (report, body, url) = try await fetchLeastLossReport(from: nodes)
         guard report.isNeeded || giveUp && !report.lostLedgers.isEmpty else {
             if json { printJSON(body) } else { printOutput(RecoveryText(report: report).notNeededLines) }
             return
@@ -41,13 +41,13 @@ struct RecoverCommand: AsyncParsableCommand {
         }
         let path = "/api/cluster/recover" + (giveUp ? "?give_up=true" : "")
         let response = try await ClusterClient.send(.post, path, to: url, timeout: .seconds(30))
-        let forced = try response.document(as: RecoveryDocument.self)
+        let forced = try response.decodeSuccessBody(as: RecoveryDocument.self)
         if json { printJSON(response.body) } else { printOutput(RecoveryText(report: forced).recoveredLines) }
     }
 
     /// Fetches a recovery report from every node, and returns the one that would lose the least. Each node knows only
     /// the replicas on the nodes that it can reach.
-    private func fetchBestReport(_ nodes: ClusterClient) async throws -> (
+    private func fetchLeastLossReport(from nodes: ClusterClient) async throws -> (
         report: RecoveryDocument, body: [UInt8], url: String
     ) {
         var found: [(report: RecoveryDocument, body: [UInt8], url: String)] = []
@@ -56,7 +56,7 @@ struct RecoverCommand: AsyncParsableCommand {
             do {
                 let response = try await ClusterClient.send(
                     .get, "/api/cluster/recovery", to: node, timeout: .seconds(5))
-                found.append((try response.document(as: RecoveryDocument.self), response.body, node))
+                found.append((try response.decodeSuccessBody(as: RecoveryDocument.self), response.body, node))
             } catch let error as CommandFailure {
                 // Prefer an error response to a connection failure. The error is thrown only if no node returns a
                 // report.
@@ -86,7 +86,7 @@ struct RecoveryText {
     }
 
     var previewLines: [String] {
-        missingNodeLines + [""] + impactLines("Would keep", "Would abandon") + [
+        missingNodeLines + [""] + impactLines(keptLabel: "Would keep", abandonedLabel: "Would abandon") + [
             "",
             "Wait for the missing nodes if you can. If they return with their data, the cluster recovers by itself and",
             "loses nothing. If they return after a forced recovery, the cluster imports their abandoned tasks.",
@@ -97,7 +97,7 @@ struct RecoveryText {
     var recoveredLines: [String] {
         let view = report.forcedView.map { " (cluster configuration version \($0))" } ?? ""
         return ["Recovered: \(report.respondingNode) continues without the missing nodes\(view)."]
-            + impactLines("Kept", "Abandoned")
+            + impactLines(keptLabel: "Kept", abandonedLabel: "Abandoned")
     }
 
     private var quorumSummary: String {
@@ -114,7 +114,7 @@ struct RecoveryText {
         return ["\(report.respondingNode) reports \(quorumSummary)."] + names
     }
 
-    private func impactLines(_ keeps: String, _ abandons: String) -> [String] {
+    private func impactLines(keptLabel keeps: String, abandonedLabel abandons: String) -> [String] {
         let kept = report.keptLedgers.map { ledger in
             "  \(keeps): \(describeTasks(of: ledger)), \(ledger.living.count) of \(pluralize(ledger.replicas.count, "replica")) "
                 + "reachable (\(ledger.living.joined(separator: ", ")))"

@@ -46,24 +46,25 @@ struct StatusCommand: AsyncParsableCommand {
         if json {
             guard let response = try await Self.fetchClusterResponse(nodes) else { throw Self.unreachableError(nodes) }
             printJSON(response.body)
-            let document = try response.document(as: ClusterDocument.self)
+            let document = try response.decodeSuccessBody(as: ClusterDocument.self)
             return StatusReport(cluster: document, local: local).exitCode
         }
         let report = try await Self.fetchReport(nodes, local: local)
-        printOutput(report.lines(isWide: wide, terminal: .output))
+        printOutput(report.renderLines(isWide: wide, terminal: .output))
         return report.exitCode
     }
 
     /// Prints the status of the local cluster, as `up` does when it finishes.
-    static func printOnce(_ client: ClusterClient, local: LocalClusterState) async throws {
+    static func printStatusOnce(_ client: ClusterClient, local: LocalClusterState) async throws {
         let report = try await fetchReport(client, local: local)
-        printOutput(report.lines(isWide: false, terminal: .output))
+        printOutput(report.renderLines(isWide: false, terminal: .output))
     }
 
     private static func fetchReport(_ client: ClusterClient, local: LocalClusterState?) async throws -> StatusReport {
         // Dropped: without the queues, the report only omits queue names.
-        async let queues = try? client.firstResponse("/api/queues") { $0.status == 200 }.document(
-            as: QueuesDocument.self)
+        async let queues = try? client.fetchFirstAcceptableResponse("/api/queues") { $0.status == 200 }
+            .decodeSuccessBody(
+                as: QueuesDocument.self)
         // Dropped: earlier versions lack this route, and a token may not allow it.
         async let alerts = try? Alert.fetch(from: client)
         let cluster = try await fetchCluster(client)
@@ -72,13 +73,13 @@ struct StatusCommand: AsyncParsableCommand {
     }
 
     static func fetchCluster(_ client: ClusterClient) async throws -> ClusterDocument? {
-        try await fetchClusterResponse(client)?.document(as: ClusterDocument.self)
+        try await fetchClusterResponse(client)?.decodeSuccessBody(as: ClusterDocument.self)
     }
 
     /// Fetches `/api/cluster` from any node. Returns nil if no node responds.
     private static func fetchClusterResponse(_ client: ClusterClient) async throws -> ClusterClient.Response? {
         do {
-            return try await client.firstResponse("/api/cluster") { $0.status == 200 }
+            return try await client.fetchFirstAcceptableResponse("/api/cluster") { $0.status == 200 }
         } catch let failure as CommandFailure where failure.code == 2 && !failure.isTLSFailure {
             return nil
         }

@@ -23,12 +23,12 @@ struct TopCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try self.client.makeWatchClient()
-        if once || json || !Terminal.output.isInteractive { return try await printOnce(client) }
+        if once || json || !Terminal.output.isInteractive { return try await printTableOnce(client) }
         var run = TopSession(client: client, state: TopState(by ?? .type, allowsWrites: write))
         try await run.run()
     }
 
-    private func printOnce(_ client: WatchClient) async throws {
+    private func printTableOnce(_ client: WatchClient) async throws {
         var history = TopHistory()
         history.add(try await TopSample.fetch(client, at: 0))
         if by == .node {
@@ -37,7 +37,7 @@ struct TopCommand: AsyncParsableCommand {
             history.add(try await TopSample.fetch(client, at: 1))
         }
         if json { return try printJSON(encoding: TopDocument(history, by: by ?? .type)) }
-        printOutput(TopTable(history, by: by ?? .type).plainTable.lines(width: nil, terminal: .output))
+        printOutput(TopTable(history, by: by ?? .type).plainTable.renderLines(width: nil, terminal: .output))
     }
 }
 

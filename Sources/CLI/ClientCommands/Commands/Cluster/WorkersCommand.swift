@@ -39,7 +39,7 @@ struct WorkersCommand: AsyncParsableCommand {
             printOutput("  \(node.node): " + (node.isReachable ? "\(busy) of \(node.slots.count) busy" : "unreachable"))
         }
         for table in [table, Table(workers.workers ?? [], at: now)] where !table.rows.isEmpty {
-            printOutput([""] + table.lines(width: Terminal.output.columns ?? 120, terminal: .output))
+            printOutput([""] + table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output))
         }
     }
 }

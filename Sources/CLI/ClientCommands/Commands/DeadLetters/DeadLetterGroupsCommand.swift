@@ -30,16 +30,17 @@ extension DeadLettersCommand {
             }
             let response = try await ClusterClient.send(
                 .get, requestTarget("/api/errors", listing.filter.query),
-                to: try await listing.options.cluster.makeClient().reachableNode(), timeout: .seconds(10))
+                to: try await listing.options.cluster.makeClient().findReachableNodeURL(), timeout: .seconds(10))
             // Nodes of earlier versions do not support error groups.
             guard grouped || response.status != 404 else { return try await listing.printTasks() }
-            let errors = try response.document(as: ErrorsDocument.self)
+            let errors = try response.decodeSuccessBody(as: ErrorsDocument.self)
             guard grouped || errors.missing.isEmpty else { return try await listing.printTasks() }
-            let lines = Self.lines(of: errors, limit: listing.limit, terminal: .output)
-            listing.options.printResponse(response, orLines: lines + incompleteOutputNote(errors.missing))
+            let lines = Self.renderLines(of: errors, limit: listing.limit, terminal: .output)
+            listing.options.printResponse(response, orLines: lines + incompleteOutputNote(missingNodes: errors.missing))
         }
 
-        static func lines(of errors: ErrorsDocument, limit: Int, terminal: Terminal, now: Date = .now) -> [String] {
+        static func renderLines(of errors: ErrorsDocument, limit: Int, terminal: Terminal, now: Date = .now) -> [String]
+        {
             let groups = errors.errors.filter { $0.failed > 0 || $0.retrying > 0 }
             guard !groups.isEmpty else { return ["No dead letters found."] }
             var table = Table(columns: [
@@ -59,7 +60,7 @@ extension DeadLettersCommand {
                     Table.Cell(truncateText(group.taskType, to: 20)), Table.Cell(truncateText(error, to: 400)),
                 ]
             }
-            var lines = table.lines(width: terminal.columns, terminal: terminal)
+            var lines = table.renderLines(width: terminal.columns, terminal: terminal)
             if groups.count > table.rows.count {
                 lines.append("More groups match. Raise --limit or narrow the filter.")
             }

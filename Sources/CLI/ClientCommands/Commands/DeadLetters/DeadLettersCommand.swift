@@ -29,15 +29,16 @@ struct DeadLetterFilter: ParsableArguments {
     @Option(help: "Filter by error group, as shown by `apus dlq`.")
     var group: String?
 
-    @Option(help: .duration("Match tasks that failed at least this long ago."), transform: OptionValue.parseSeconds)
+    @Option(help: .durationHelp("Match tasks that failed at least this long ago."), transform: OptionValue.parseSeconds)
     var age: Double?
 
     @Option(
-        help: .time("Match tasks that failed since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        help: .timeHelp(
+            "Match tasks that failed since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
         transform: OptionValue.parsePastTime)
     var since: Timestamp?
 
-    @Option(help: .time("Match tasks that failed before this time."), transform: OptionValue.parsePastTime)
+    @Option(help: .timeHelp("Match tasks that failed before this time."), transform: OptionValue.parsePastTime)
     var until: Timestamp?
 
     func validate() throws { try validateTimeRange(since: since, until: until) }
@@ -77,7 +78,7 @@ extension DeadLettersCommand {
             let (page, json) = try await options.cluster.makeClient().fetchList(
                 "/api/dead-letters", filter.query, limit: limit, as: TaskListDocument.self)
             if options.json { return printJSON(json) }
-            printOutput(ListDeadLettersCommand.lines(of: page, terminal: .output))
+            printOutput(ListDeadLettersCommand.renderLines(of: page, terminal: .output))
         }
     }
 
@@ -89,8 +90,10 @@ extension DeadLettersCommand {
 
         func run() async throws { try await listing.printTasks() }
 
-        static func lines(of page: TaskListDocument, terminal: Terminal, now: Date = .now) -> [String] {
-            guard !page.tasks.isEmpty else { return ["No dead letters found."] + page.footerLines("dead letters") }
+        static func renderLines(of page: TaskListDocument, terminal: Terminal, now: Date = .now) -> [String] {
+            guard !page.tasks.isEmpty else {
+                return ["No dead letters found."] + page.footerLines(pluralNoun: "dead letters")
+            }
             var table = Table(columns: [
                 .init(title: "id"), .init(title: "type"), .init(title: "queue", dropPriority: 2),
                 .init(title: "attempts", isRightAligned: true, dropPriority: 1),
@@ -107,7 +110,8 @@ extension DeadLettersCommand {
                     Table.Cell(terminal.columns == nil ? truncateText(error, to: 60) : error),
                 ]
             }
-            return table.lines(width: terminal.columns, terminal: terminal) + page.footerLines("dead letters")
+            return table.renderLines(width: terminal.columns, terminal: terminal)
+                + page.footerLines(pluralNoun: "dead letters")
         }
     }
 
@@ -143,14 +147,15 @@ extension DeadLettersCommand {
             let isSilent = wait && bulk.options.json
             switch try await bulk.resolveSelection(client) {
             case .task(let id):
-                let response = try await BulkOptions.applyToTask(id, "retry", client)
+                let response = try await BulkOptions.retryOrPurgeTask(id, action: "retry", client: client)
                 if !isSilent { bulk.options.printResponse(response, orMessage: "Task \(id) is pending again.") }
                 guard wait else { return }
                 let (task, body) = try await client.waitForOutcome(of: id)
                 bulk.options.printTask(task, body: body)
                 if task.status != "completed" { throw ExitCode(1) }
             case .matching(let filter):
-                let id = try await bulk.applyToMatching(filter, "retry", client, isSilent: isSilent)
+                let id = try await bulk.retryOrPurgeMatching(
+                    filter, action: "retry", client: client, isSilent: isSilent)
                 guard wait else { return }
                 guard let id else {
                     throw CommandFailure("the tasks were retried, but this node's version does not support --wait")
@@ -188,9 +193,10 @@ extension DeadLettersCommand {
             let client = try bulk.options.cluster.makeClient()
             switch try await bulk.resolveSelection(client) {
             case .task(let id):
-                let response = try await BulkOptions.applyToTask(id, "purge", client)
+                let response = try await BulkOptions.retryOrPurgeTask(id, action: "purge", client: client)
                 bulk.options.printResponse(response, orMessage: "Dead letter \(id) purged.")
-            case .matching(let filter): _ = try await bulk.applyToMatching(filter, "purge", client, isSilent: false)
+            case .matching(let filter):
+                _ = try await bulk.retryOrPurgeMatching(filter, action: "purge", client: client, isSilent: false)
             }
         }
     }
@@ -245,11 +251,12 @@ extension DeadLettersCommand {
         /// Retries or purges one dead letter.
         ///
         /// - Parameter action: `retry` or `purge`.
-        static func applyToTask(_ id: TaskID, _ action: String, _ client: ClusterClient) async throws
+        static func retryOrPurgeTask(_ id: TaskID, action: String, client: ClusterClient) async throws
             -> ClusterClient.Response
         {
             let response = try await ClusterClient.send(
-                .post, "/api/dead-letters/\(id)/\(action)", to: try await client.reachableNode(), timeout: .seconds(10))
+                .post, "/api/dead-letters/\(id)/\(action)", to: try await client.findReachableNodeURL(),
+                timeout: .seconds(10))
             guard response.status == 200 else { throw response.problem }
             return response
         }
@@ -257,8 +264,8 @@ extension DeadLettersCommand {
         /// Retries or purges all dead letters that match the filter, and prints a summary.
         ///
         /// - Returns: The ID under which the cluster tracks a bulk retry.
-        func applyToMatching(
-            _ filter: DeadLetterFilter, _ action: String, _ client: ClusterClient, isSilent: Bool
+        func retryOrPurgeMatching(
+            _ filter: DeadLetterFilter, action: String, client: ClusterClient, isSilent: Bool
         ) async throws -> String? {
             let (change, response) = try await client.request(
                 .post, "/api/dead-letters/\(action)", body: filter.body, timeout: .seconds(20),

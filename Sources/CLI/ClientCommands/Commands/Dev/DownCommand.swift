@@ -41,9 +41,9 @@ struct DownCommand: AsyncParsableCommand {
             return
         }
         for node in alive {
-            node.process?.signal(SIGTERM)
+            node.process?.sendSignal(SIGTERM)
             // A suspended process handles SIGTERM only after it is resumed.
-            node.process?.signal(SIGCONT)
+            node.process?.sendSignal(SIGCONT)
         }
         let progress = ProgressLine()
         let startTime = ContinuousClock.now
@@ -62,7 +62,7 @@ struct DownCommand: AsyncParsableCommand {
             if process.isAlive {
                 printWarning(
                     "\(node.name) did not shut down within \(Self.shutdownTimeout.argumentText) and was killed")
-                process.signal(SIGKILL)
+                process.sendSignal(SIGKILL)
                 _ = try await process.waitForExit(within: .seconds(5))
             }
             node.process = nil
@@ -76,10 +76,10 @@ struct DownCommand: AsyncParsableCommand {
     private func stopRedis(_ state: inout LocalClusterState, _ home: LocalClusterDirectory) async throws {
         guard let process = state.redis?.process else { return }
         if process.isAlive {
-            process.signal(SIGTERM)
-            process.signal(SIGCONT)
+            process.sendSignal(SIGTERM)
+            process.sendSignal(SIGCONT)
             if try await !process.waitForExit(within: .seconds(10)) {
-                process.signal(SIGKILL)
+                process.sendSignal(SIGKILL)
                 _ = try await process.waitForExit(within: .seconds(5))
             }
             output.printMessage("Stopped Redis.")

@@ -59,12 +59,12 @@ struct DrillCommand: AsyncParsableCommand {
         // Dropped: the progress count, which is not shown here.
         try await LocalNodeLauncher(home: home).waitUntilReady(try home.requireState().nodes, within: Self.readyTimeout)
         { _ in }
-        let report = try await drill.finish(stallTimeout: Self.stallTimeout)
+        let report = try await drill.waitForTasksAndBuildReport(stallTimeout: Self.stallTimeout)
         await progress.clear()
         if output.json {
             try printJSON(encoding: DrillDocument(report, seed: seed))
         } else {
-            printOutput([""] + report.lines(terminal: .output))
+            printOutput([""] + report.renderLines(terminal: .output))
         }
         if report.exitCode != 0 { throw ExitCode(report.exitCode) }
     }
@@ -84,7 +84,7 @@ struct DrillCommand: AsyncParsableCommand {
                 let seconds = formatDuration(ContinuousClock.now - startTime, digits: 0)
                 await progress.show("\(seconds.leftPadded(8))  \(accepted) accepted, \(ended) finished")
                 // Cancellation cuts the sleep short and ends the loop.
-                await Task.pause(for: .milliseconds(500))
+                await Task.sleepUntilElapsedOrCancelled(for: .milliseconds(500))
             }
         }
         defer {

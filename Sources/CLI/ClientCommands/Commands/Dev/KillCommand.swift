@@ -11,7 +11,7 @@ struct KillCommand: AsyncParsableCommand {
     @OptionGroup var output: LocalOutput
 
     func run() async throws {
-        let node = try await LocalFaultInjector(home: LocalClusterDirectory()).kill(index.number).node
+        let node = try await LocalFaultInjector(home: LocalClusterDirectory()).killNode(index.number).node
         try output.printNodeState(
             node,
             "Killed \(node.name) (PID \(node.process?.pid ?? 0)). Run `\(programName) restart \(index)` to start it."

@@ -46,7 +46,7 @@ struct LogsCommand: ParsableCommand {
     private static func printLogLines(_ lines: [ArraySlice<UInt8>]) {
         for line in lines {
             if let event = LogLine(line) {
-                writeToOutput(event.text(terminal: .output) + "\n")
+                writeToOutput(event.formattedText(terminal: .output) + "\n")
             } else {
                 printOutput(String(decoding: line.last == 0x0A ? line.dropLast() : line, as: UTF8.self))
             }

@@ -53,12 +53,12 @@ struct RestartCommand: AsyncParsableCommand {
             return
         }
         let startTime = ContinuousClock.now
-        process.signal(SIGTERM)
-        process.signal(SIGCONT)
+        process.sendSignal(SIGTERM)
+        process.sendSignal(SIGCONT)
         if try await process.waitForExit(within: Self.shutdownTimeout) {
             output.printMessage("Stopped \(node.name) in \(formatDuration(ContinuousClock.now - startTime)).")
         } else {
-            process.signal(SIGKILL)
+            process.sendSignal(SIGKILL)
             _ = try await process.waitForExit(within: .seconds(5))
             printWarning("\(node.name) did not shut down within \(Self.shutdownTimeout.argumentText) and was killed")
         }

@@ -12,7 +12,7 @@ struct ResumeCommand: AsyncParsableCommand {
     @OptionGroup var output: LocalOutput
 
     func run() async throws {
-        let (node, since) = try await LocalFaultInjector(home: LocalClusterDirectory()).resume(index.number)
+        let (node, since) = try await LocalFaultInjector(home: LocalClusterDirectory()).resumeNode(index.number)
         let pause = since.map { " after " + formatSeconds(Date.now.timeIntervalSince($0)) } ?? ""
         try output.printNodeState(node, "Resumed \(node.name) (PID \(node.process?.pid ?? 0))\(pause).")
     }

@@ -116,7 +116,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         try await waitUntilHealthy(state)
         if output.json { return try printJSON(encoding: LocalClusterDocument(state, in: home)) }
         printOutput("")
-        try await StatusCommand.printOnce(ClusterClient(nodes: state.nodes.map(\.url)), local: state)
+        try await StatusCommand.printStatusOnce(ClusterClient(nodes: state.nodes.map(\.url)), local: state)
     }
 
     /// Waits briefly for new nodes to get their backup replicas. After the timeout, the status is shown even if it is

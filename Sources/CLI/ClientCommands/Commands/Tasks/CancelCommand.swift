@@ -57,7 +57,7 @@ struct CancelCommand: AsyncParsableCommand {
             cursor = part.nextCursor
         } while cursor != nil
         guard let total else { return }
-        if options.json { return printJSON(JSONWriter.bytes(of: total)) }
+        if options.json { return printJSON(JSONWriter.encodedBytes(of: total)) }
         let (waiting, running) = (pluralize(total.cancelled, "task"), pluralize(total.stopping, "running task"))
         printOutput(dryRun ? "Would cancel \(waiting)." : "Cancelled \(waiting).")
         if total.stopping > 0 { printOutput(dryRun ? "Would ask \(running) to stop." : "Asked \(running) to stop.") }

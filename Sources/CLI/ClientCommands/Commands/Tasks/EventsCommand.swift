@@ -20,7 +20,7 @@ struct EventsCommand: AsyncParsableCommand {
         let (history, response) = try await client.request(
             .get, "/api/tasks/\(id)/events", as: TaskEventsDocument.self)
         if options.json { return printJSON(response.body) }
-        printOutput(EventsText(history: history).lines(terminal: .output))
+        printOutput(EventsText(history: history).renderLines(terminal: .output))
     }
 }
 
@@ -28,9 +28,9 @@ struct EventsCommand: AsyncParsableCommand {
 struct EventsText {
     var history: TaskEventsDocument
 
-    func lines(terminal: Terminal) -> [String] {
+    func renderLines(terminal: Terminal) -> [String] {
         var table = Table(columns: [
-            .init(title: LocalTime.columnTitle("time", history.events.first?.at)), .init(title: "event"),
+            .init(title: LocalTime.columnTitle("time", withZoneOf: history.events.first?.at)), .init(title: "event"),
             .init(title: "node"),
             .init(title: "run", isRightAligned: true), .init(title: "attempt", isRightAligned: true),
         ])
@@ -42,9 +42,9 @@ struct EventsText {
                 Table.Cell(event.attempt.map(String.init) ?? "-"),
             ]
         }
-        let rows = table.lines(width: nil, terminal: terminal)
+        let rows = table.renderLines(width: nil, terminal: terminal)
         let width =
-            table.lines(width: nil, terminal: Terminal(usesColor: false, isInteractive: false)).first?.count ?? 0
+            table.renderLines(width: nil, terminal: Terminal(usesColor: false, isInteractive: false)).first?.count ?? 0
         var lines = [rows[0]]
         for (row, event) in zip(rows.dropFirst(), history.events) {
             let detail = detailText(for: event)

@@ -14,7 +14,7 @@ struct SignalCommand: AsyncParsableCommand {
     @Argument(help: "The signal name, such as order-7-paid.")
     var name: String
 
-    @Argument(help: .json("The value"))
+    @Argument(help: .jsonHelp("The value"))
     var value: String?
 
     @OptionGroup var options: CommonOptions
@@ -41,7 +41,7 @@ struct ApproveCommand: AsyncParsableCommand {
     @Argument(help: .taskID)
     var id: String
 
-    @Argument(help: .json("The task's result"))
+    @Argument(help: .jsonHelp("The task's result"))
     var result: String?
 
     @OptionGroup var options: CommonOptions

@@ -16,7 +16,7 @@ struct GetCommand: AsyncParsableCommand {
     var result = false
 
     @Option(
-        help: .time("Show the task as it was at this time: 5m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        help: .timeHelp("Show the task as it was at this time: 5m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
         transform: OptionValue.parsePastTimeOrSeconds)
     var at: Timestamp?
 
@@ -29,7 +29,7 @@ struct GetCommand: AsyncParsableCommand {
     func run() async throws {
         let client = try options.cluster.makeClient()
         let id = try await client.resolveTaskID(id)
-        if result { return try await client.printResult(of: id, asTask: options.json) }
+        if result { return try await client.waitAndPrintResult(of: id, asTask: options.json) }
         if wait {
             let (task, body) = try await client.waitForOutcome(of: id)
             return options.printTask(task, body: body)
@@ -43,7 +43,7 @@ struct GetCommand: AsyncParsableCommand {
 extension CommonOptions {
     func printTask(_ task: TaskDocument, body: [UInt8]) {
         guard !json else { return ApusClientCommands.printJSON(body) }
-        ApusClientCommands.printOutput(TaskReport(task: task).lines(terminal: .output))
+        ApusClientCommands.printOutput(TaskReport(task: task).renderLines(terminal: .output))
     }
 }
 
@@ -51,7 +51,7 @@ extension ClusterClient {
     /// Waits for a task and prints its result. Throws unless the task completes.
     ///
     /// - Parameter asTask: If true, prints the whole task document instead, even if the task did not complete.
-    func printResult(of id: TaskID, asTask: Bool) async throws {
+    func waitAndPrintResult(of id: TaskID, asTask: Bool) async throws {
         let (task, body) = try await waitForOutcome(of: id)
         if asTask { printJSON(body) }
         guard task.status == "completed" else {

@@ -42,7 +42,7 @@ struct ListCommand: AsyncParsableCommand {
                 Table.Cell(reason ?? truncateText(task.error?.summaryLine ?? "", to: 24)),
             ]
         }
-        let rows = table.lines(width: Terminal.output.columns ?? 140, terminal: .output)
-        printOutput((page.tasks.isEmpty ? ["No tasks found."] : rows) + page.footerLines("tasks"))
+        let rows = table.renderLines(width: Terminal.output.columns ?? 140, terminal: .output)
+        printOutput((page.tasks.isEmpty ? ["No tasks found."] : rows) + page.footerLines(pluralNoun: "tasks"))
     }
 }

@@ -10,7 +10,7 @@ struct RetryCommand: AsyncParsableCommand {
     @Argument(help: .taskID)
     var id: String
 
-    @Option(help: .json("A new payload", default: "unchanged"))
+    @Option(help: .jsonHelp("A new payload", default: "unchanged"))
     var payload: String?
 
     @OptionGroup var options: CommonOptions

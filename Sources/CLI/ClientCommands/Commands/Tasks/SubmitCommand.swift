@@ -18,7 +18,7 @@ struct SubmitCommand: AsyncParsableCommand {
     @Argument(help: "The task type, such as echo, sleep or email.")
     var type: String
 
-    @Argument(help: .json("The payload"))
+    @Argument(help: .jsonHelp("The payload"))
     var payload: String?
 
     @OptionGroup(title: "Task options") var options: TaskOptions
@@ -69,8 +69,8 @@ struct SubmitCommand: AsyncParsableCommand {
     private func submitOne(_ task: [UInt8], _ client: ClusterClient) async throws {
         let (accepted, response) = try await client.request(
             .post, "/api/tasks", body: task, timeout: .seconds(30), as: AcceptedDocument.self)
-        if result { return try await client.printResult(of: accepted.id, asTask: json) }
-        output.printResponse(response, orLines: Self.lines(of: accepted))
+        if result { return try await client.waitAndPrintResult(of: accepted.id, asTask: json) }
+        output.printResponse(response, orLines: Self.renderLines(of: accepted))
         guard wait else { return }
         let (document, body) = try await client.waitForOutcome(of: accepted.id)
         output.printTask(document, body: body)
@@ -78,7 +78,7 @@ struct SubmitCommand: AsyncParsableCommand {
     }
 
     /// Formats the response to a submission. The ID comes first, because scripts read it from there.
-    private static func lines(of task: AcceptedDocument) -> [String] {
+    private static func renderLines(of task: AcceptedDocument) -> [String] {
         let replicas = task.durability.holders.filter { $0 != task.node }
         let replication = replicas.isEmpty ? "not replicated" : "replicated to " + replicas.joined(separator: ", ")
         let note = task.durability.level == "degraded" ? " (degraded: fewer replicas than configured)" : ""
@@ -101,12 +101,12 @@ struct SubmitCommand: AsyncParsableCommand {
             let tasks = Array(repeating: task, count: min(size, count - start))
             var target = client
             if let node = client.nodes.dropFirst(batchIndex % max(1, client.nodes.count)).first,
-                await ClusterClient.isReady(node)
+                await ClusterClient.isNodeReady(node)
             {
                 target = ClusterClient(nodes: [node])
             }
             let (batch, response) = try await target.request(
-                .post, "/api/tasks/batch", body: JSONWriter.bytes(of: tasks), timeout: .seconds(60),
+                .post, "/api/tasks/batch", body: JSONWriter.encodedBytes(of: tasks), timeout: .seconds(60),
                 as: BatchDocument.self)
             if json { printJSON(response.body) }
             for case .accepted(let id) in batch.results { ids.append(id) }

@@ -5,15 +5,16 @@ import ArgumentParser
 /// The options that control when a submitted task may run. The tasks of schedules and subscriptions cannot have these
 /// fields.
 struct TimingOptions: ParsableArguments {
-    @Option(help: .duration("Start the task after this delay, such as 30s or 5m."), transform: OptionValue.parseSeconds)
+    @Option(
+        help: .durationHelp("Start the task after this delay, such as 30s or 5m."), transform: OptionValue.parseSeconds)
     var delay: Double?
 
     @Option(
-        help: .time("Start the task at this time: '2030-01-31 09:00' (local time) or RFC 3339."),
+        help: .timeHelp("Start the task at this time: '2030-01-31 09:00' (local time) or RFC 3339."),
         transform: OptionValue.parseTime)
     var runAt: Timestamp?
 
-    @Option(help: .time("Expire the task if it has not started by this time."), transform: OptionValue.parseTime)
+    @Option(help: .timeHelp("Expire the task if it has not started by this time."), transform: OptionValue.parseTime)
     var expiresAt: Timestamp?
 
     @Option(
@@ -57,7 +58,7 @@ struct DeduplicationOptions: ParsableArguments {
     var idempotencyKey: String?
 
     @Option(
-        help: .duration("How long the idempotency key is remembered. (default: 1d)"),
+        help: .durationHelp("How long the idempotency key is remembered. (default: 1d)"),
         transform: OptionValue.parseSeconds)
     var idempotencyWindow: Double?
 
@@ -83,7 +84,7 @@ struct DeduplicationOptions: ParsableArguments {
     var uniqueUntil: JSONValue?
 
     @Option(
-        help: .duration("With --on-repeat replace: the longest time that new submissions can postpone the task."),
+        help: .durationHelp("With --on-repeat replace: the longest time that new submissions can postpone the task."),
         transform: OptionValue.parseSeconds)
     var uniqueAtMost: Double?
 
@@ -93,7 +94,7 @@ struct DeduplicationOptions: ParsableArguments {
     var uniqueSize: Int?
 
     @Option(
-        help: .duration("With --on-repeat append: collect payloads in fixed time windows of this length."),
+        help: .durationHelp("With --on-repeat append: collect payloads in fixed time windows of this length."),
         transform: OptionValue.parseSeconds)
     var uniqueAlign: Double?
 

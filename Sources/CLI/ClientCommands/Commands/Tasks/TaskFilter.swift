@@ -37,11 +37,12 @@ struct TaskFilter: ParsableArguments {
     var waiting: String?
 
     @Option(
-        help: .time("Match tasks submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        help: .timeHelp(
+            "Match tasks submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
         transform: OptionValue.parsePastTime)
     var since: Timestamp?
 
-    @Option(help: .time("Match tasks submitted before this time."), transform: OptionValue.parsePastTime)
+    @Option(help: .timeHelp("Match tasks submitted before this time."), transform: OptionValue.parsePastTime)
     var until: Timestamp?
 
     func validate() throws { try validateTimeRange(since: since, until: until) }

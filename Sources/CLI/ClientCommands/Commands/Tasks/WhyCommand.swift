@@ -17,10 +17,10 @@ struct WhyCommand: AsyncParsableCommand {
         let id = try await client.resolveTaskID(id)
         let (diagnosis, response) = try await client.request(
             .get, "/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
-        options.printResponse(response, orLines: Self.lines(of: diagnosis))
+        options.printResponse(response, orLines: Self.renderLines(of: diagnosis))
     }
 
-    static func lines(of diagnosis: TaskExplanationDocument) -> [String] {
+    static func renderLines(of diagnosis: TaskExplanationDocument) -> [String] {
         var fields: [(name: String, value: String?)] = [
             ("status", statusText(diagnosis.status ?? "unknown")), ("owner", diagnosis.node),
             ("reason", substituteProgramName(in: diagnosis.detail)),
@@ -47,7 +47,9 @@ struct WhyCommand: AsyncParsableCommand {
                 "concurrency": "concurrency limit", "breaker_open": "circuit breaker",
             ]
             subject = limits[name] ?? name.replacing("_", with: " ")
-            let value = blocker.value.map { "set to " + String(decoding: JSONWriter.bytes(of: $0), as: UTF8.self) }
+            let value = blocker.value.map {
+                "set to " + String(decoding: JSONWriter.encodedBytes(of: $0), as: UTF8.self)
+            }
             details = [blocker.queue.map { "queue \($0)" }, blocker.taskType.map { "type \($0)" }, value]
         }
         details.append(blocker.runAt.map { "due \(LocalTime.format($0))" })

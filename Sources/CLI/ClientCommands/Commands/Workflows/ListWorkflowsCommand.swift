@@ -16,12 +16,12 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
     var text: String?
 
     @Option(
-        help: .time(
+        help: .timeHelp(
             "Match workflows submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
         transform: OptionValue.parsePastTimeOrSeconds)
     var since: Timestamp?
 
-    @Option(help: .time("Match workflows submitted before this time."), transform: OptionValue.parsePastTime)
+    @Option(help: .timeHelp("Match workflows submitted before this time."), transform: OptionValue.parsePastTime)
     var until: Timestamp?
 
     @Flag(
@@ -44,13 +44,15 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
         let (page, json) = try await options.cluster.makeClient().fetchList(
             "/api/workflows", query, limit: limit, as: WorkflowListDocument.self)
         if options.json { return printJSON(json) }
-        printOutput(Self.lines(of: page, at: .now, terminal: .output))
+        printOutput(Self.renderLines(of: page, at: .now, terminal: .output))
     }
 
     /// Renders the list. On a terminal, a workflow's blocker is printed below its row, because the ID leaves too little
     /// width. In a pipe, each workflow has one line.
-    static func lines(of page: WorkflowListDocument, at now: Timestamp, terminal: Terminal) -> [String] {
-        guard !page.workflows.isEmpty else { return ["No workflows found."] + page.footerLines("workflows") }
+    static func renderLines(of page: WorkflowListDocument, at now: Timestamp, terminal: Terminal) -> [String] {
+        guard !page.workflows.isEmpty else {
+            return ["No workflows found."] + page.footerLines(pluralNoun: "workflows")
+        }
         let isScreen = terminal.columns != nil
         var table = Table(columns: [
             .init(title: "id"), .init(title: "status", isNeverTruncated: true),
@@ -70,13 +72,13 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
                 Table.Cell(workflow.steps.map { "\($0.completed)/\($0.total)" } ?? "-"), Table.Cell(blocker ?? "-"),
             ]
         }
-        let rows = table.lines(width: terminal.columns, terminal: terminal)
+        let rows = table.renderLines(width: terminal.columns, terminal: terminal)
         var lines = [rows[0]]
         for (row, blocker) in zip(rows.dropFirst(), blockers) {
             lines.append(row)
             guard let blocker, let width = terminal.columns else { continue }
             lines += wordWrap(blocker, width: width - 2).map { "  " + $0 }
         }
-        return lines + page.footerLines("workflows")
+        return lines + page.footerLines(pluralNoun: "workflows")
     }
 }

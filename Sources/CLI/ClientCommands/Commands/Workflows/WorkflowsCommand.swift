@@ -155,7 +155,7 @@ struct GetWorkflowCommand: AsyncParsableCommand {
         let (workflow, response) = try await options.cluster.makeClient().request(
             .get, "/api/workflows/\(id)", as: WorkflowDocument.self)
         if options.json { return printJSON(response.body) }
-        printOutput(WorkflowText(workflow: workflow).lines(terminal: .output))
+        printOutput(WorkflowText(workflow: workflow).renderLines(terminal: .output))
     }
 }
 
@@ -169,7 +169,7 @@ struct WorkflowText {
             ? "cancelling" : workflow.status == "calling_back" ? "running its callback" : workflow.status
     }
 
-    func lines(terminal: Terminal) -> [String] {
+    func renderLines(terminal: Terminal) -> [String] {
         var lines = [
             "Workflow \(workflow.id)" + (workflow.name.map { " (\($0))" } ?? "") + ": "
                 + terminal.colorize(status, TaskReport.color(forStatus: workflow.status))
@@ -200,7 +200,7 @@ struct WorkflowText {
                 Table.Cell(task.worker ?? "-"), Table.Cell(task.id.description),
             ]
         }
-        return lines + table.lines(width: terminal.columns, terminal: terminal)
+        return lines + table.renderLines(width: terminal.columns, terminal: terminal)
     }
 
     private static func progressSummary(_ steps: WorkflowDocument.Progress) -> String {

@@ -19,7 +19,7 @@ extension TaskOwner {
     public mutating func cancel(
         _ id: TaskID, request: UInt64, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) -> CancelDecision {
-        guard let index = index(of: id) else { return .unknown }
+        guard let index = ledgerIndex(of: id) else { return .unknown }
         ensureRecovered(id, in: index)
         guard let record = ledgers[index].primary.state[id] else { return .unknown }
         guard !record.status.isFinal else { return .finished }
@@ -41,15 +41,15 @@ extension TaskOwner {
     /// Cancels or expires a task. Every cancellation and expiry goes through this method: by ID, by filter, by a
     /// schedule's `replace` policy, by a failing workflow, or by a deadline. All consequences follow from the committed
     /// outcome.
-    mutating func terminate(_ task: TaskRecord, as reason: Termination, in index: Int, _ timestamp: Timestamp) {
+    mutating func cancelOrExpire(_ task: TaskRecord, as reason: Termination, in index: Int, _ timestamp: Timestamp) {
         let at = ledgers[index].endTime(of: task, timestamp)
-        record(
+        appendEvent(
             reason == .expired ? .expired(task.id, at: at) : .cancelled(task.id, at: at), in: index,
             then: .ended(task.id))
     }
 
     mutating func cancelWorkflow(_ root: TaskRecord, in index: Int, timestamp: Timestamp) {
-        if !root.isCancelRequested { record(.cancelRequested(root.id, at: timestamp), in: index) }
+        if !root.isCancelRequested { appendEvent(.cancelRequested(root.id, at: timestamp), in: index) }
         dirtyWorkflows.insert(root.id)
     }
 
@@ -63,10 +63,10 @@ extension TaskOwner {
             return .requested
         }
         guard let lease = record.lease else {
-            terminate(record, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(record, as: .cancelled, in: index, timestamp)
             return .cancelled
         }
-        if !record.isCancelRequested { self.record(.cancelRequested(id, at: timestamp), in: index) }
+        if !record.isCancelRequested { self.appendEvent(.cancelRequested(id, at: timestamp), in: index) }
         leases.workers.queueNotification(id)
         effects.append(
             .stop(AttemptID(ledger: ledgers[index].primary.id, id: id, token: lease.token), at: lease.holder))

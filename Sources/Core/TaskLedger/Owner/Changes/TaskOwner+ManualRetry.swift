@@ -27,16 +27,16 @@ extension TaskOwner {
             let decision = retry(root, with: named, in: index, at: now, timestamp)
             guard decision == .notRetryable || decision == .notEnded else { return decision }
         }
-        if let rejection = rejection(toRetryAlone: record, hasNewPayload: !payloads.isEmpty, in: index, at: now) {
+        if let rejection = singleTaskRetryRejection(for: record, hasNewPayload: !payloads.isEmpty, in: index, at: now) {
             return rejection
         }
-        for new in payloads { amend(record.id, Amendment(payload: .replaced(new.payload)), in: index) }
+        for new in payloads { amendTask(record.id, Amendment(payload: .replaced(new.payload)), in: index) }
         startNewRun(of: record, in: index, at: now, timestamp)
         return .done
     }
 
-    private func rejection(
-        toRetryAlone record: TaskRecord, hasNewPayload: Bool, in index: Int, at now: Instant
+    private func singleTaskRetryRejection(
+        for record: TaskRecord, hasNewPayload: Bool, in index: Int, at now: Instant
     ) -> TaskChangeDecision? {
         if ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
         guard record.status.isFinal else { return .notEnded }
@@ -56,11 +56,12 @@ extension TaskOwner {
         of record: TaskRecord, timing: RunTiming = RunTiming(), in index: Int, at now: Instant, _ timestamp: Timestamp
     ) {
         ledgers[index].retention.removeForNewRun(record)
-        self.record(.retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp, timing: timing), in: index)
+        self.appendEvent(
+            .retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp, timing: timing), in: index)
         // A replica of Apus 1.2 skips `timing`, but applies the same times from an amendment.
         let expiry = timing.expires.map { Amendment.Expiry(at: $0, afterSubmission: timing.expiry ?? 0) }
         if timing.due != nil || expiry != nil {
-            amend(record.id, Amendment(start: timing.due.map { .at($0) }, expiry: expiry), in: index)
+            amendTask(record.id, Amendment(start: timing.due.map { .at($0) }, expiry: expiry), in: index)
         }
     }
 }

@@ -73,7 +73,7 @@ extension TaskOwner {
     public mutating func applyChange(
         _ requestedChange: TaskChange, for id: TaskID, request: UInt64, at now: Instant, timestamp: Timestamp
     ) -> TaskChangeDecision {
-        guard let index = index(of: id) else { return .unknown }
+        guard let index = ledgerIndex(of: id) else { return .unknown }
         ensureRecovered(id, in: index)
         guard let record = ledgers[index].primary.state[id] else { return .unknown }
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
@@ -92,7 +92,7 @@ extension TaskOwner {
         return decision
     }
 
-    private func rejection(toChange record: TaskRecord, delay: UInt64?, at now: Instant) -> TaskChangeDecision? {
+    private func taskChangeRejection(for record: TaskRecord, delay: UInt64?, at now: Instant) -> TaskChangeDecision? {
         if record.spec.isWorkflow { return .inWorkflow }
         if record.status == .processing { return .running }
         if record.status.isFinal { return .ended }
@@ -107,9 +107,9 @@ extension TaskOwner {
         _ record: TaskRecord, _ priority: Priority?, _ delay: UInt64?, in index: Int, at now: Instant,
         _ timestamp: Timestamp
     ) -> TaskChangeDecision {
-        if let rejection = rejection(toChange: record, delay: delay, at: now) { return rejection }
+        if let rejection = taskChangeRejection(for: record, delay: delay, at: now) { return rejection }
         let due = delay.map { $0 == 0 && !record.isSuspended ? nil : now + .milliseconds(Int64($0)) } ?? record.due
-        self.record(
+        self.appendEvent(
             .changed(record.id, priority ?? record.spec.priority, due: due, at: timestamp), in: index)
         guard let changed = ledgers[index].primary.state[record.id], changed.status == record.status else {
             return .done

@@ -37,7 +37,7 @@ struct ParentTracker: Sendable {
     func isAwaited(_ parent: TaskID) -> Bool { awaited[parent] != nil }
 
     /// Registers children that wait for a parent. A parent that is new to the tracker is polled immediately.
-    mutating func add(_ children: some Sequence<TaskID>, of parent: TaskID) {
+    mutating func addChildren(_ children: some Sequence<TaskID>, of parent: TaskID) {
         if awaited[parent] == nil {
             awaited[parent] = AwaitedParent(pollAt: .zero)
             schedulePoll(parent, at: .zero)
@@ -45,9 +45,11 @@ struct ParentTracker: Sendable {
         awaited[parent]?.children.formUnion(children)
     }
 
-    mutating func add(blocked record: TaskRecord) {
-        for parent in record.pendingParents { add(CollectionOfOne(record.id), of: parent) }
-        if let task = record.spec.startingTask, !record.awaitsSteps { add(CollectionOfOne(record.id), of: task) }
+    mutating func addBlockedTask(_ record: TaskRecord) {
+        for parent in record.pendingParents { addChildren(CollectionOfOne(record.id), of: parent) }
+        if let task = record.spec.startingTask, !record.awaitsSteps {
+            addChildren(CollectionOfOne(record.id), of: task)
+        }
     }
 
     /// Stops tracking a parent, and returns the children that waited for it.
@@ -57,7 +59,7 @@ struct ParentTracker: Sendable {
     func hasDuePolls(at now: Instant) -> Bool { isRescanning || polls.first.map { $0.at <= now } ?? false }
 
     /// Returns the next parent whose poll is due. The caller must remove the parent or schedule its next poll.
-    mutating func takeDue(at now: Instant) -> (parent: TaskID, children: Set<TaskID>)? {
+    mutating func takeNextDuePoll(at now: Instant) -> (parent: TaskID, children: Set<TaskID>)? {
         while let poll = polls.first, poll.at <= now {
             _ = polls.popFirst()
             guard let waiting = awaited[poll.parent], waiting.pollAt == poll.at else { continue }

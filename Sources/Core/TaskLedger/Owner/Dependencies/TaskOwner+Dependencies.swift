@@ -42,7 +42,7 @@ extension TaskOwner {
         var remoteParents: [TaskID] = []
         var budget = parentOutcomeBudget
         while !isCongested, !budget.isFull, remoteParents.count < Limits.parentsPerPoll,
-            let (parent, children) = parents.takeDue(at: now)
+            let (parent, children) = parents.takeNextDuePoll(at: now)
         {
             guard children.contains(where: { isWaiting($0, for: parent) }) else {
                 parents.remove(parent)
@@ -83,7 +83,7 @@ extension TaskOwner {
     ) -> Bool {
         var remaining = parents.remove(parent).sorted()[...]
         while let child = remaining.first {
-            guard isWaiting(child, for: parent), let index = index(of: child) else {
+            guard isWaiting(child, for: parent), let index = ledgerIndex(of: child) else {
                 remaining.removeFirst()
                 continue
             }
@@ -95,7 +95,7 @@ extension TaskOwner {
                 if isOrphaned { cancelWorkflow(root, in: index, timestamp: timestamp) }
                 continue
             }
-            record(.dependencyEnded(child, parent, outcome, at: timestamp), in: index)
+            appendEvent(.dependencyEnded(child, parent, outcome, at: timestamp), in: index)
             guard let record = ledgers[index].primary.state[child] else { continue }
             if record.needsExpiryTime { ledgers[index].setTimer(at: record.enqueuedAt, for: child) }
             if record.awaitsGroup, let root = record.spec.workflow?.workflow { dirtyWorkflows.insert(root) }
@@ -103,7 +103,7 @@ extension TaskOwner {
             uncommittedOutcomes.insert(child)
             ledgers[index].deferUntilVisible(.ended(child))
         }
-        if !remaining.isEmpty { parents.add(remaining, of: parent) }
+        if !remaining.isEmpty { parents.addChildren(remaining, of: parent) }
         return remaining.isEmpty
     }
 

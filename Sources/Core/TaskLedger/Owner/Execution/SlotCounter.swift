@@ -20,7 +20,7 @@ struct SlotCounter: Sendable {
     /// Updates the free count from the pool's number of idle slots. The pool counts reserved slots as idle.
     mutating func setIdleCount(_ idle: Int) { free = max(0, idle - reserved) }
 
-    mutating func occupy(isReserved: Bool) {
+    mutating func occupySlot(isReserved: Bool) {
         invariant(free > 0, "a task starts only in a free slot")
         free -= 1
         if isReserved { reserved += 1 }

@@ -23,7 +23,7 @@ extension TaskOwner {
                 // Put the item back first, so that an expired task does not use up the turn of its queue and fairness
                 // key.
                 scheduler.ready.putBack(CollectionOfOne(taken))
-                terminate(record, as: .expired, in: index, timestamp)
+                cancelOrExpire(record, as: .expired, in: index, timestamp)
                 continue
             }
             let isIsolated = record.isSuspectedPoison
@@ -41,11 +41,11 @@ extension TaskOwner {
                 || ledgers[index].recovery.isInherited(record.id)
                 || record.rareFields != nil || record.spec.hasExtendedFields
                 || record.run > 1 && record.spec.workflow != nil
-            self.record(.leased(record.id, lease), in: index, then: waitsForCommit ? .start(assignment) : nil)
+            self.appendEvent(.leased(record.id, lease), in: index, then: waitsForCommit ? .start(assignment) : nil)
             meters.recordStart(record, attempt: record.attempts + 1, at: now)
-            scheduler.useCredit(record.spec.queue)
+            scheduler.consumeCredit(forQueue: record.spec.queue)
             if !waitsForCommit { effects.append(.start(assignment)) }
-            slots.occupy(isReserved: waitsForCommit)
+            slots.occupySlot(isReserved: waitsForCommit)
             if isIsolated {
                 slots.isolatedTask = record.id
                 break
@@ -62,9 +62,11 @@ extension TaskOwner {
 
     /// Returns the queues that have ready tasks of these types.
     public func queuesWithReadyTasks(of types: Set<String>) -> Set<String> {
-        Set(types.flatMap(scheduler.ready.queues(of:)))
+        Set(types.flatMap(scheduler.ready.queues(containingType:)))
     }
 
     /// Returns how long the task that would start next has been waiting.
-    public func headAge(at now: Instant) -> Duration { scheduler.ready.head.map { now - $0.enqueuedAt } ?? .zero }
+    public func nextReadyTaskWaitTime(at now: Instant) -> Duration {
+        scheduler.ready.head.map { now - $0.enqueuedAt } ?? .zero
+    }
 }

@@ -54,7 +54,7 @@ extension TaskOwner {
     ) {
         let attempt = report.attempt
         if executor == me { slots.endIsolation(of: attempt.id) }
-        guard let index = index(of: attempt.ledger) else { return }
+        guard let index = ledgerIndex(of: attempt.ledger) else { return }
         ensureRecovered(attempt.id, in: index)
         guard let record = ledgers[index].primary.state[attempt.id] else {
             discardReportForEvictedTask(report, from: executor, in: index)
@@ -90,7 +90,7 @@ extension TaskOwner {
             let end = ledgers[index].endTime(of: record, timestamp)
             // Release the copy, or the following mutation would trigger copy-on-write of the record's storage.
             _ = consume record
-            self.record(
+            self.appendEvent(
                 .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), in: index,
                 then: .ended(attempt.id))
             scheduler.recordAttemptResult(of: type, hasFailed: false, at: now)
@@ -123,10 +123,10 @@ extension TaskOwner {
             suspend(record, lease, suspension, by: executor.name, in: index, at: now, timestamp: timestamp)
             scheduler.recordAttemptResult(of: type, hasFailed: false, at: now)
         case .released where !record.isCancelRequested:
-            self.record(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
+            self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
         case .stopped, .released:
             // The attempt may have started, so an at-most-once task that a former owner stopped must not start again.
-            interrupt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
         }
         ledgers[index].primary.whenCommitted(settle)
     }
@@ -135,9 +135,9 @@ extension TaskOwner {
     private mutating func discardLateReport(
         _ report: AttemptReport, _ record: TaskRecord, from executor: NodeID, in index: Int
     ) {
-        if ledgers[index].registerDuplicate(report, of: record.finalToken) {
+        if ledgers[index].recordDuplicateOutcome(report, finalToken: record.finalToken) {
             meters.counters.duplicatesDiscarded += 1
-            self.record(.duplicateDiscarded(record.id), in: index)
+            self.appendEvent(.duplicateDiscarded(record.id), in: index)
         }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }
@@ -145,7 +145,7 @@ extension TaskOwner {
     /// Settles a report for a recently evicted task. A report for a task that was never known is not settled.
     private mutating func discardReportForEvictedTask(_ report: AttemptReport, from executor: NodeID, in index: Int) {
         guard let final = ledgers[index].primary.state.evictions.finalToken(of: report.attempt.id) else { return }
-        if ledgers[index].registerDuplicate(report, of: final) { meters.counters.duplicatesDiscarded += 1 }
+        if ledgers[index].recordDuplicateOutcome(report, finalToken: final) { meters.counters.duplicatesDiscarded += 1 }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }
 
@@ -160,16 +160,17 @@ extension TaskOwner {
             }
         }
         if record.isCancelRequested {
-            terminate(record, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(record, as: .cancelled, in: index, timestamp)
         } else if failure.isRetryable, record.hasRetriesLeft {
             // The handler's `retryAfter` overrides the retry policy, because the handler knows more about the service
             // that failed.
             let backoff =
                 failure.retryAfter.map { .milliseconds(Int64(min($0, Limits.retryAfterMilliseconds))) }
                 ?? record.spec.retry.delay(beforeRetry: record.failures + 1, using: &generator)
-            self.record(.rescheduled(record.id, lease.token, failure, due: now + backoff, at: timestamp), in: index)
+            self.appendEvent(
+                .rescheduled(record.id, lease.token, failure, due: now + backoff, at: timestamp), in: index)
         } else {
-            self.record(
+            self.appendEvent(
                 .failed(record.id, lease.token, failure, by: executor, at: timestamp), in: index,
                 then: .ended(record.id))
         }
@@ -180,18 +181,20 @@ extension TaskOwner {
     ///
     /// An at-most-once task fails instead, because it may have started. A task that was interrupted too often fails as
     /// poison, because it probably crashes its executors.
-    mutating func interrupt(_ record: TaskRecord, _ lease: Lease, isBlamed: Bool, in index: Int, timestamp: Timestamp) {
+    mutating func interruptAttempt(
+        _ record: TaskRecord, _ lease: Lease, isBlamed: Bool, in index: Int, timestamp: Timestamp
+    ) {
         leases.unverified[record.id] = nil
         slots.endIsolation(of: record.id)
         if record.isCancelRequested {
-            terminate(record, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(record, as: .cancelled, in: index, timestamp)
         } else if record.spec.delivery == .atMostOnce {
             let failure = TaskFailure(
                 type: "interrupted",
                 message:
                     "\(lease.holder.name) was lost while it held this at-most-once task, so the task is not retried",
                 isRetryable: false)
-            self.record(
+            self.appendEvent(
                 .failed(record.id, lease.token, failure, by: nil, at: timestamp), in: index, then: .ended(record.id))
         } else if isBlamed, record.interruptionsSinceProgress + 1 >= Limits.poisonInterruptions {
             let failure = TaskFailure(
@@ -200,19 +203,19 @@ extension TaskOwner {
                     "\(record.interruptionsSinceProgress + 1) \(lease.workerLeaseMilliseconds == nil ? "nodes" : "workers") were lost while running this task, most recently "
                     + "\(lease.holder.name)",
                 isRetryable: false)
-            self.record(
+            self.appendEvent(
                 .failed(record.id, lease.token, failure, by: nil, at: timestamp), in: index, then: .ended(record.id))
         } else {
-            self.record(.interrupted(record.id, lease.token, isBlamed: isBlamed, at: timestamp), in: index)
+            self.appendEvent(.interrupted(record.id, lease.token, isBlamed: isBlamed, at: timestamp), in: index)
         }
     }
 
     /// Records that a remote executor has started these attempts.
     public mutating func handleAttemptsStarted(_ attempts: [AttemptID], at now: Instant, timestamp: Timestamp) {
         for attempt in attempts where lease(of: attempt)?.isStarted == false {
-            if let index = index(of: attempt.ledger) {
+            if let index = ledgerIndex(of: attempt.ledger) {
                 if let record = task(attempt.id) { meters.recordStart(record, attempt: record.attempts, at: now) }
-                record(.started(attempt.id, attempt.token, at: timestamp), in: index)
+                appendEvent(.started(attempt.id, attempt.token, at: timestamp), in: index)
             }
         }
     }

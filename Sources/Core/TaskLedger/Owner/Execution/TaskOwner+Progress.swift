@@ -15,7 +15,7 @@ extension TaskOwner {
         _ update: AttemptUpdate, from holder: NodeID, at now: Instant, timestamp: Timestamp
     ) -> AttemptUpdate.Response? {
         let attempt = update.attempt
-        guard !isPaused, let index = index(of: attempt.ledger) else { return nil }
+        guard !isPaused, let index = ledgerIndex(of: attempt.ledger) else { return nil }
         ensureRecovered(attempt.id, in: index)
         let record = ledgers[index].primary.state[attempt.id]
         guard let record, let lease = record.lease, lease.token == attempt.token, lease.holder == holder else {
@@ -27,13 +27,13 @@ extension TaskOwner {
             leases.progress[attempt.id] = (attempt, progress)
         }
         if let checkpoint = update.checkpoint {
-            self.record(.checkpointSaved(attempt.id, attempt.token, checkpoint), in: index)
+            self.appendEvent(.checkpointSaved(attempt.id, attempt.token, checkpoint), in: index)
         }
         return .recorded
     }
 
     /// Returns the record with the latest reported progress of its current attempt, if any.
-    public func withProgress(_ record: TaskRecord) -> TaskRecord {
+    public func recordWithLatestProgress(_ record: TaskRecord) -> TaskRecord {
         guard let recorded = leases.progress[record.id], recorded.attempt.token == record.lease?.token else {
             return record
         }

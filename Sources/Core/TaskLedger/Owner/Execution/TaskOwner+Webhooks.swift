@@ -35,7 +35,7 @@ extension TaskOwner {
     /// Creates the delivery tasks for all queued callbacks. Call this once per turn.
     public mutating func createPendingDeliveries(at now: Instant) {
         for id in pendingCallbacks.sorted() {
-            guard let index = index(of: id), let record = ledgers[index].primary.state[id],
+            guard let index = ledgerIndex(of: id), let record = ledgers[index].primary.state[id],
                 record.hasPendingCallback,
                 let delivery = record.makeDelivery(at: now)
             else { continue }
@@ -49,7 +49,7 @@ extension TaskOwner {
     mutating func recordDelivery(_ delivery: Acceptance, of id: TaskID, in index: Int) {
         ensureRecovered(delivery.id, in: index)
         let before = ledgers[index].primary.state.status(of: delivery.id)
-        record(.callbackCreated(id, delivery), in: index)
+        appendEvent(.callbackCreated(id, delivery), in: index)
         guard let created = ledgers[index].primary.state[delivery.id] else { return }
         updateDerivedState(for: created, previousStatus: before, in: index)
     }

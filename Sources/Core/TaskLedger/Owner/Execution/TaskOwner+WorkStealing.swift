@@ -34,14 +34,16 @@ extension TaskOwner {
         var granted: [(ledger: Int, assignment: Assignment)] = []
         var size = 0
         var work = Duration.zero
-        func isEligible(_ record: TaskRecord) -> Bool {
+        func isEligibleForGrant(_ record: TaskRecord) -> Bool {
             record.spec.priority >= minimumPriority && record.expires.map { $0 > now } ?? true
                 && (granted.isEmpty || size + record.cost <= bytes)
         }
-        func wantsMore() -> Bool { granted.count < limit && (granted.count < slots || work < Limits.batchTime * slots) }
+        func grantNeedsMoreTasks() -> Bool {
+            granted.count < limit && (granted.count < slots || work < Limits.batchTime * slots)
+        }
         func addToGrant(_ record: TaskRecord, in index: Int) -> Lease {
             size += record.cost
-            work += meters.durations.mean(of: record.spec.type)
+            work += meters.durations.meanDuration(ofType: record.spec.type)
             let assignment = ledgers[index].makeAssignment(record)
             granted.append((index, assignment))
             return Lease(token: assignment.token, holder: thief, at: timestamp, isStarted: false)
@@ -49,10 +51,11 @@ extension TaskOwner {
         // Keep the first task, unless it is the only ready task.
         var keepsNextTask = ownReadyCount > 1
         var isFirst = true
-        while wantsMore(), let taken = scheduler.ready.popLocalType(in: queues) {
+        while grantNeedsMoreTasks(), let taken = scheduler.ready.popTaskOfLocalType(in: queues) {
             guard let (index, record) = readyTask(for: taken) else { continue }
             let runsHere = scheduler.ready.servesLocally(queue: taken.queue)
-            let isSuitable = !(runsHere && record.isSuspectedPoison) && serves(record.spec.type) && isEligible(record)
+            let isSuitable =
+                !(runsHere && record.isSuspectedPoison) && serves(record.spec.type) && isEligibleForGrant(record)
             var isGrantable = isSuitable
             // Keep no tasks from a thief that serves only some queues, because those tasks may be far from the head of
             // this node's queue.
@@ -69,19 +72,19 @@ extension TaskOwner {
                 continue
             }
             let lease = addToGrant(record, in: index)
-            self.record(.leased(record.id, lease), in: index)
-            scheduler.useCredit(record.spec.queue)
+            self.appendEvent(.leased(record.id, lease), in: index)
+            scheduler.consumeCredit(forQueue: record.spec.queue)
         }
         scheduler.ready.putBack(kept)
-        while wantsMore(), let item = scheduler.ready.popNonLocalType(in: queues, where: serves) {
+        while grantNeedsMoreTasks(), let item = scheduler.ready.popTaskOfNonLocalType(in: queues, where: serves) {
             guard let (index, record) = readyTask(for: item) else { continue }
-            guard isEligible(record) else {
+            guard isEligibleForGrant(record) else {
                 scheduler.ready.putBack(CollectionOfOne(item))
                 break
             }
             let lease = addToGrant(record, in: index)
-            self.record(.leased(record.id, lease), in: index)
-            scheduler.useCredit(record.spec.queue)
+            self.appendEvent(.leased(record.id, lease), in: index)
+            scheduler.consumeCredit(forQueue: record.spec.queue)
         }
         for index in ledgers.indices {
             let assignments = granted.filter { $0.ledger == index }.map(\.assignment)
@@ -107,7 +110,7 @@ extension TaskOwner {
 
     /// Returns the lease of an attempt, or nil if the attempt is no longer the current one.
     func lease(of attempt: AttemptID) -> Lease? {
-        guard let index = index(of: attempt.ledger),
+        guard let index = ledgerIndex(of: attempt.ledger),
             let lease = ledgers[index].primary.state.tasks.withRecord(attempt.id, { $0.lease }) ?? nil,
             lease.token == attempt.token
         else { return nil }
@@ -122,10 +125,10 @@ extension TaskOwner {
         for attempt in held { leases.markVerified(attempt) }
         for attempt in missing {
             leases.markVerified(attempt)
-            guard let index = index(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
+            guard let index = ledgerIndex(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
                 let lease = record.lease, lease.token == attempt.token
             else { continue }
-            interrupt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
         }
     }
 }

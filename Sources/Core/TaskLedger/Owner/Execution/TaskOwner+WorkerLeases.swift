@@ -37,8 +37,8 @@ extension TaskOwner {
             let lease = Lease(
                 token: assignment.token, holder: holder, at: timestamp, isStarted: false,
                 workerLeaseMilliseconds: leaseRequest.leaseMilliseconds)
-            self.record(.leased(record.id, lease), in: index)
-            scheduler.useCredit(record.spec.queue)
+            self.appendEvent(.leased(record.id, lease), in: index)
+            scheduler.consumeCredit(forQueue: record.spec.queue)
             trackWorkerLease(lease, of: assignment.attempt, record.spec, at: now, contactNode: contactNode)
             assignments.append(assignment)
         }
@@ -48,14 +48,14 @@ extension TaskOwner {
         func leaseIfReady(_ item: ReadyQueue.Item) -> Bool {
             guard let (index, record) = readyTask(for: item), record.expires.map({ $0 > now }) ?? true,
                 fitsResponse(record),
-                scheduler.ready.take(item, &wanted)
+                scheduler.ready.takeOutOfOrder(item, for: &wanted)
             else { return false }
             leaseTask(record, in: index)
             return true
         }
         var unavailable: [ReadyQueue.Item] = []
         for id in leaseRequest.preferredTasks where assignments.count < leaseRequest.wanted {
-            guard let index = index(of: id), let record = ledgers[index].primary.state[id] else { continue }
+            guard let index = ledgerIndex(of: id), let record = ledgers[index].primary.state[id] else { continue }
             let preferred = readyItem(for: record, in: ledgers[index].primary.id)
             if !leaseIfReady(preferred) { unavailable.append(preferred) }
         }
@@ -63,8 +63,8 @@ extension TaskOwner {
         // cluster-wide turn, regardless of the local turn.
         for preferred in unavailable where assignments.count < leaseRequest.wanted {
             // Between priorities, age decides instead of turns.
-            guard let next = scheduler.ready.head(like: preferred),
-                next.priority == scheduler.ready.head(wanted)?.priority
+            guard let next = scheduler.ready.firstItem(inSameFlowAs: preferred),
+                next.priority == scheduler.ready.nextItem(matching: wanted)?.priority
             else {
                 continue
             }
@@ -79,7 +79,7 @@ extension TaskOwner {
                 // Put the item back first, so that an expired task does not use up the turn of its queue and fairness
                 // key.
                 scheduler.ready.putBack(CollectionOfOne(item))
-                terminate(record, as: .expired, in: index, timestamp)
+                cancelOrExpire(record, as: .expired, in: index, timestamp)
                 continue
             }
             guard fitsResponse(record), !exceedsSortKeyLimit(item) else {
@@ -94,8 +94,9 @@ extension TaskOwner {
     /// Returns up to `limit` tasks that this node would lease to the worker next, in order, without leasing them.
     public func offers(for leaseRequest: WorkerLeaseRequest, limit: Int, at now: Instant) -> Offers {
         guard !isPaused, limit > 0 else { return Offers() }
-        let items = scheduler.ready.peek(
-            limit, FilteredReadyQueue.WorkerFilter(types: Set(leaseRequest.taskTypes), queues: leaseRequest.queues))
+        let items = scheduler.ready.peekItems(
+            limit: limit,
+            matching: FilteredReadyQueue.WorkerFilter(types: Set(leaseRequest.taskTypes), queues: leaseRequest.queues))
         let tasks = items.compactMap { item -> Offer? in
             guard let (_, record) = readyTask(for: item), record.expires.map({ $0 > now }) ?? true else { return nil }
             return Offer(
@@ -107,15 +108,15 @@ extension TaskOwner {
 
     /// Emits `accepted(request)` once all current entries of the ledger are committed, or `unconfirmed(request)` if
     /// they cannot be.
-    public mutating func whenCommitted(_ request: UInt64, in ledger: LedgerID) {
-        guard let index = index(of: ledger) else { return }
+    public mutating func acknowledgeAfterCommit(request: UInt64, in ledger: LedgerID) {
+        guard let index = ledgerIndex(of: ledger) else { return }
         ledgers[index].primary.whenCommitted(.accepted(request: request))
     }
 
     /// Revokes leases that never reached their worker and never will.
     public mutating func revokeUndeliveredLeases(_ attempts: [AttemptID], timestamp: Timestamp) {
         for attempt in attempts {
-            guard let index = index(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
+            guard let index = ledgerIndex(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
                 let lease = record.lease, lease.token == attempt.token
             else { continue }
             stopTrackingLease(attempt.id, in: index)
@@ -127,9 +128,9 @@ extension TaskOwner {
         _ record: TaskRecord, _ lease: Lease, in index: Int, timestamp: Timestamp
     ) {
         guard !record.isCancelRequested else {
-            return interrupt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            return interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
         }
-        self.record(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
+        self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
     }
 
     // MARK: Tracking leases
@@ -147,7 +148,8 @@ extension TaskOwner {
     }
 
     private mutating func updateLeaseTimer(for attempt: AttemptID) {
-        guard let index = index(of: attempt.ledger), let change = leases.workers.rescheduleTimer(of: attempt.id) else {
+        guard let index = ledgerIndex(of: attempt.ledger), let change = leases.workers.rescheduleTimer(of: attempt.id)
+        else {
             return
         }
         if let old = change.from { removeTimer(at: old, for: attempt.id, in: index) }
@@ -168,7 +170,7 @@ extension TaskOwner {
         var stopped: [StoppedLease] = []
         for lease in leaseRequest.held {
             let attempt = lease.attempt
-            guard let index = index(of: attempt.ledger) else { continue }
+            guard let index = ledgerIndex(of: attempt.ledger) else { continue }
             ensureRecovered(attempt.id, in: index)
             let record = ledgers[index].primary.state[attempt.id]
             guard let record, let current = record.lease, current.token == attempt.token, current.holder == lease.holder
@@ -186,7 +188,7 @@ extension TaskOwner {
             handleAttemptsStarted([attempt], at: now, timestamp: timestamp)
             if !leaseRequest.isDisconnected, leaseRequest.leaseMilliseconds != current.workerLeaseMilliseconds {
                 let start = record.startedAt ?? timestamp
-                self.record(
+                self.appendEvent(
                     .started(
                         attempt.id, attempt.token, at: start, workerLeaseMilliseconds: leaseRequest.leaseMilliseconds),
                     in: index)
@@ -203,7 +205,7 @@ extension TaskOwner {
     public func ledgersWithUncommittedExtensions(of held: [WorkerLease]) -> Set<LedgerID> {
         Set(
             held.map(\.attempt).filter { attempt in
-                guard let index = index(of: attempt.ledger), let tracked = leases.workers[attempt.id] else {
+                guard let index = ledgerIndex(of: attempt.ledger), let tracked = leases.workers[attempt.id] else {
                     return false
                 }
                 return tracked.durationChangeSequence > ledgers[index].primary.committed
@@ -228,7 +230,8 @@ extension TaskOwner {
         let held = Set(leaseRequest.held.map(\.attempt))
         for id in leases.workers.tasks(of: leaseRequest.worker) {
             guard let tracked = leases.workers[id], !held.contains(tracked.lease.attempt),
-                let index = index(of: tracked.lease.attempt.ledger), let record = ledgers[index].primary.state[id],
+                let index = ledgerIndex(of: tracked.lease.attempt.ledger),
+                let record = ledgers[index].primary.state[id],
                 let lease = record.lease, lease.token == tracked.lease.attempt.token
             else { continue }
             // The request may predate the grant and have arrived late over a replaced link, or the response with the
@@ -236,7 +239,7 @@ extension TaskOwner {
             if record.spec.delivery == .atMostOnce { continue }
             stopTrackingLease(id, in: index)
             if lease.isStarted {
-                interrupt(record, lease, isBlamed: true, in: index, timestamp: timestamp)
+                interruptAttempt(record, lease, isBlamed: true, in: index, timestamp: timestamp)
             } else {
                 revokeUnstartedLease(record, lease, in: index, timestamp: timestamp)
             }
@@ -270,7 +273,7 @@ extension TaskOwner {
             // A start that crashes the worker immediately is never reported. The second lease without a reported start
             // therefore counts against the task.
             let isBlamed = lease.isStarted || record.unstartedLeases > 0
-            interrupt(record, lease, isBlamed: isBlamed, in: index, timestamp: timestamp)
+            interruptAttempt(record, lease, isBlamed: isBlamed, in: index, timestamp: timestamp)
         } else {
             let failure = TaskFailure(
                 type: Self.timeoutType,
@@ -290,14 +293,14 @@ extension TaskOwner {
         into effects: inout [OwnerEffect]
     ) -> Bool {
         let attempt = report.attempt
-        guard let index = index(of: attempt.ledger) else { return false }
+        guard let index = ledgerIndex(of: attempt.ledger) else { return false }
         ensureRecovered(attempt.id, in: index)
         if let record = ledgers[index].primary.state[attempt.id] {
             if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return false }
             if let lease = record.lease, lease.token == attempt.token {
                 guard lease.holder == holder else {
                     // Ignore the report, because the lease belongs to a different holder.
-                    whenCommitted(request, in: attempt.ledger)
+                    acknowledgeAfterCommit(request: request, in: attempt.ledger)
                     return true
                 }
                 // A short attempt can finish before its start is reported.
@@ -306,7 +309,7 @@ extension TaskOwner {
             }
         }
         receive(report, from: holder, at: now, timestamp: timestamp, into: &effects)
-        whenCommitted(request, in: attempt.ledger)
+        acknowledgeAfterCommit(request: request, in: attempt.ledger)
         return true
     }
 

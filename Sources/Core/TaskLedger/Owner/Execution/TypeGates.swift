@@ -85,8 +85,9 @@ struct TypeGates: Sendable {
     var nextCooldownEnd: Instant? { isEmpty ? nil : byType.values.compactMap(\.breakerOpenUntil).min() }
 
     /// Mutates a gate and updates the ready queue's blocked types. Every change to a gate must use this method.
-    private mutating func update(_ type: String, _ ready: inout FilteredReadyQueue, _ change: (inout TypeGate) -> Void)
-    {
+    private mutating func updateGate(
+        ofType type: String, _ ready: inout FilteredReadyQueue, _ change: (inout TypeGate) -> Void
+    ) {
         guard let position = byType.index(forKey: type) else { return }
         change(&byType.values[position])
         ready.setTypeBlocked(byType[type]?.isBlocked == true, type)
@@ -101,7 +102,7 @@ struct TypeGates: Sendable {
         }
         for (type, rules) in new.sorted(by: { $0.key < $1.key }) {
             byType[type, default: TypeGate(rules: rules)].rules = rules
-            update(type, &ready) { gate in
+            updateGate(ofType: type, &ready) { gate in
                 gate.running = running[type] ?? [:]
                 if rules.breaker == nil { gate.endCooldown(isHalfOpen: false) }
             }
@@ -109,13 +110,15 @@ struct TypeGates: Sendable {
     }
 
     /// Updates the running tasks of a type after a task was leased or its lease ended.
-    mutating func updateRunning(_ record: TaskRecord, in ledger: LedgerID, ready: inout FilteredReadyQueue) {
-        update(record.spec.type, &ready) { $0.running[record.id] = record.status == .processing ? ledger : nil }
+    mutating func updateRunningTasks(_ record: TaskRecord, in ledger: LedgerID, ready: inout FilteredReadyQueue) {
+        updateGate(ofType: record.spec.type, &ready) {
+            $0.running[record.id] = record.status == .processing ? ledger : nil
+        }
     }
 
     mutating func removeRunningTasks(of ledger: LedgerID, ready: inout FilteredReadyQueue) {
         for type in byType.keys.sorted() {
-            update(type, &ready) { gate in gate.running = gate.running.filter { $0.value != ledger } }
+            updateGate(ofType: type, &ready) { gate in gate.running = gate.running.filter { $0.value != ledger } }
         }
     }
 
@@ -126,12 +129,12 @@ struct TypeGates: Sendable {
     mutating func recordAttemptResult(
         of type: String, hasFailed: Bool, at now: Instant, ready: inout FilteredReadyQueue
     ) {
-        update(type, &ready) { $0.recordAttemptResult(hasFailed: hasFailed, at: now) }
+        updateGate(ofType: type, &ready) { $0.recordAttemptResult(hasFailed: hasFailed, at: now) }
     }
 
     mutating func endExpiredCooldowns(at now: Instant, ready: inout FilteredReadyQueue) {
         for (type, gate) in byType where gate.breakerOpenUntil.map({ $0 <= now }) ?? false {
-            update(type, &ready) { $0.endCooldown(isHalfOpen: true) }
+            updateGate(ofType: type, &ready) { $0.endCooldown(isHalfOpen: true) }
         }
     }
 

@@ -36,7 +36,7 @@ struct LedgerRecovery: Sendable {
 
     /// Advances the scan by one task, and drops the scan at its end.
     mutating func advanceScan(in state: LedgerState) -> RecoveryScan.Step {
-        let step = scan?.next(in: state) ?? .end
+        let step = scan?.scanNextTask(in: state) ?? .end
         if case .end = step { scan = nil }
         return step
     }
@@ -46,7 +46,7 @@ struct LedgerRecovery: Sendable {
 
     mutating func markInheritedEntriesCommitted() { areInheritedEntriesCommitted = true }
 
-    mutating func postpone(_ tail: [LedgerEntry]) { postponedTails.append(tail) }
+    mutating func postponeTailAdoption(_ tail: [LedgerEntry]) { postponedTails.append(tail) }
 
     /// Removes and returns the postponed tails. Returns none until the scan is complete.
     mutating func takePostponedTails() -> [[LedgerEntry]] {

@@ -49,15 +49,15 @@ struct RecoveryScan: Sendable {
     }
 
     /// Advances the scan by one task.
-    mutating func next(in state: LedgerState) -> Step {
+    mutating func scanNextTask(in state: LedgerState) -> Step {
         if !isUrgentDone {
-            if let mark = state.nextUrgent(after: urgent) {
+            if let mark = state.nextUrgentTask(after: urgent) {
                 urgent = mark
                 return mark.id <= end && !recoveredEarly.contains(mark.id) ? .task(mark.id) : .skipped
             }
             isUrgentDone = true
         }
-        guard let record = state.tasks.next(after: last), record.id <= end else { return .end }
+        guard let record = state.tasks.firstRecord(after: last), record.id <= end else { return .end }
         last = record.id
         return !recoveredEarly.contains(record.id) && UrgentTaskKey(record) == nil ? .task(record.id) : .skipped
     }

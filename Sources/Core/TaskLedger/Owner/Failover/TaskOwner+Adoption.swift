@@ -29,12 +29,12 @@ extension TaskOwner {
     ///     time. Outcomes from that ledger are final.
     ///   - request: The effect `accepted(request)` follows once the adopted entries are committed.
     ///     `unconfirmed(request)` follows if they cannot be committed or cannot be adopted now.
-    public mutating func adopt(
+    public mutating func adoptDivergedEntries(
         _ tail: [LedgerEntry], into ledger: LedgerID, from origin: (ledger: LedgerID, timestamp: Timestamp)? = nil,
         request: UInt64? = nil, at now: Instant, effects: inout [OwnerEffect]
     ) {
         let isFromOrphan = origin != nil
-        guard let index = index(of: ledger) else { return }
+        guard let index = ledgerIndex(of: ledger) else { return }
         guard !ledgers[index].mayBeDeleted else {
             if let request { effects.append(.unconfirmed(request: request)) }
             return
@@ -44,7 +44,7 @@ extension TaskOwner {
             if let request {
                 effects.append(.unconfirmed(request: request))
             } else {
-                ledgers[index].recovery.postpone(tail)
+                ledgers[index].recovery.postponeTailAdoption(tail)
             }
             return
         }
@@ -66,11 +66,11 @@ extension TaskOwner {
         for entry in tail {
             let known = entry.event.task.flatMap { ledgers[index].primary.state[$0] }
             if isFromOrphan, let id = known?.id, adopted.contains(id), entry.event.isUnsuccessfulOutcome {
-                record(entry.event, in: index, then: .ended(id))
+                appendEvent(entry.event, in: index, then: .ended(id))
                 continue
             }
             if isFromOrphan, let id = known?.id, adopted.contains(id), case .interrupted = entry.event {
-                record(entry.event, in: index)
+                appendEvent(entry.event, in: index)
                 continue
             }
             switch entry.event {
@@ -84,15 +84,15 @@ extension TaskOwner {
                     ledgers[index].bindKeys([other])
                     replaced.append((acceptance.id, other.task))
                 }
-                record(entry.event, in: index)
+                appendEvent(entry.event, in: index)
                 if isFromOrphan { ledgers[index].recordAdoptionMarker(acceptance, at: now) }
                 adopted.insert(acceptance.id)
             // The client sends a restored task again, possibly to another ledger.
             case .restored: break
             // A key binding is valid regardless of which primary recorded it.
-            case .keysBound: record(entry.event, in: index)
+            case .keysBound: appendEvent(entry.event, in: index)
             case .acceptedTogether(let steps) where isFromOrphan && steps.first?.spec.group != nil:
-                adopted.formUnion(adopt(grouped: steps, in: index))
+                adopted.formUnion(adoptGroupSteps(steps, in: index))
             case .acceptedTogether(let acceptances) where known == nil:
                 guard let first = acceptances.first, first.spec.isWorkflow else { continue }
                 let other = isFromOrphan ? conflictingBinding(of: first, at: now) : nil
@@ -113,10 +113,10 @@ extension TaskOwner {
                 }
                 let end = known.map { ledgers[index].endTime(of: $0, at) } ?? at
                 if let known { ledgers[index].bindSignalKey(known, at: now) }
-                record(.completed(id, token, result: result, by: executor, at: end), in: index, then: .ended(id))
+                appendEvent(.completed(id, token, result: result, by: executor, at: end), in: index, then: .ended(id))
                 adopted.insert(id)
             case .failed(let id, let token, _, _, _) where known?.lease?.token == token:
-                record(entry.event, in: index, then: .ended(id))
+                appendEvent(entry.event, in: index, then: .ended(id))
             case .callbackCreated(let id, let delivery)
             where isFromOrphan && adopted.contains(id) && known?.hasPendingCallback == true:
                 recordDelivery(delivery, of: id, in: index)
@@ -133,9 +133,9 @@ extension TaskOwner {
 
     /// Adopts steps of groups, which arrive in parts after their workflow (see `OrphanedCopy`). Returns the IDs of the
     /// new steps.
-    private mutating func adopt(grouped steps: [Acceptance], in index: Int) -> [TaskID] {
+    private mutating func adoptGroupSteps(_ steps: [Acceptance], in index: Int) -> [TaskID] {
         guard let root = steps.first?.spec.workflow?.workflow, ledgers[index].isUnfinishedWorkflow(root),
-            let known = groupedSteps(steps.map { $0.spec.workflow?.ref ?? "" }, of: root)
+            let known = groupStepIDs(forRefs: steps.map { $0.spec.workflow?.ref ?? "" }, inWorkflow: root)
         else { return [] }
         let new = zip(steps, known).filter { $0.1 == nil && !ledgers[index].primary.state.contains($0.0.id) }.map(\.0)
         if !new.isEmpty { acceptAtomically(new, in: index) }
@@ -174,13 +174,13 @@ extension TaskOwner {
             message:
                 "task \(other) was accepted with the same idempotency key while this task's replicas were unavailable",
             isRetryable: false)
-        self.record(.failed(id, .inLostLedger, failure, by: nil, at: timestamp), in: index, then: .ended(id))
+        self.appendEvent(.failed(id, .inLostLedger, failure, by: nil, at: timestamp), in: index, then: .ended(id))
     }
 
     /// Adopts the tails that had to wait for the recovery scan to complete.
     mutating func adoptPostponedTails(in index: Int, at now: Instant, into effects: inout [OwnerEffect]) {
         for tail in ledgers[index].recovery.takePostponedTails() {
-            adopt(tail, into: ledgers[index].primary.id, at: now, effects: &effects)
+            adoptDivergedEntries(tail, into: ledgers[index].primary.id, at: now, effects: &effects)
         }
     }
 }

@@ -58,7 +58,7 @@ extension TaskOwner {
             }
         }
         for role in roles {
-            if let index = index(of: role.ledger) {
+            if let index = ledgerIndex(of: role.ledger) {
                 ledgers[index].install(role, viewNumber: viewNumber)
                 shortenFencingDelay(index, to: role.fencedUntil, at: now)
                 continue
@@ -77,11 +77,11 @@ extension TaskOwner {
                     formerHolderDeadline: formerHolderDeadline),
                 at: position)
             if ledgers[position].fencedUntil != nil { scheduler.ready.setFenced(true, role.ledger) }
-            resultFiles.recordChange()
+            resultFiles.incrementChangeCount()
             countRunningTasks(in: position)
             let recovered = ledgers[position].primary.state.usage.unfinishedCount
             if role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
-                ledgers[position].recordMissedRange(at: now, timestamp: timestamp)
+                ledgers[position].recordPossiblyLostTaskRange(at: now, timestamp: timestamp)
             }
             if role.term > .first {
                 failovers.append(FailoverRecord(ledger: role.ledger, term: role.term, recovered: recovered))
@@ -104,7 +104,7 @@ extension TaskOwner {
     private mutating func countRunningTasks(in index: Int) {
         for id in scheduler.gates.isEmpty ? [] : ledgers[index].primary.state.leased {
             guard let record = ledgers[index].primary.state[id] else { continue }
-            scheduler.updateRunning(record, in: ledgers[index].primary.id)
+            scheduler.updateRunningTasksOfType(for: record, in: ledgers[index].primary.id)
         }
     }
 
@@ -137,14 +137,14 @@ extension TaskOwner {
     }
 
     private mutating func removeLedger(_ ledger: LedgerID, into effects: inout [OwnerEffect]) -> LedgerCopy? {
-        guard let index = index(of: ledger) else { return nil }
+        guard let index = ledgerIndex(of: ledger) else { return nil }
         var owned = ledgers.remove(at: index)
-        resultFiles.recordChange()
-        let entries = owned.primary.takeUnwritten()
+        resultFiles.incrementChangeCount()
+        let entries = owned.primary.takeUnwrittenEntries()
         if !entries.isEmpty {
             recordsOfLostLedgers.append(.entries(ledger, .held, entries, committed: owned.primary.committed))
         }
-        for action in owned.primary.takeUncommitted() + owned.withheldActions {
+        for action in owned.primary.takeUncommittedActions() + owned.withheldActions {
             switch action {
             case .accepted(let request): effects.append(.unconfirmed(request: request))
             case .start: slots.endReservation()

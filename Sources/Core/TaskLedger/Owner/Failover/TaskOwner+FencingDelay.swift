@@ -49,7 +49,7 @@ extension TaskOwner {
         if let until, until > now { fenceTask(record, until, in: index) }
         // A start that crashes the process immediately is never reported. The second lease without a reported start
         // therefore counts against the task.
-        interrupt(
+        interruptAttempt(
             record, lease, isBlamed: lease.isStarted || record.unstartedLeases > 0, in: index, timestamp: timestamp)
     }
 
@@ -93,5 +93,7 @@ extension TaskOwner {
 
     /// Returns the end of a ledger's fencing delay. Returns nil if the ledger is not fenced, or if this node is not its
     /// primary.
-    public func fencedUntil(_ ledger: LedgerID) -> Instant? { index(of: ledger).flatMap { ledgers[$0].fencedUntil } }
+    public func fencedUntil(_ ledger: LedgerID) -> Instant? {
+        ledgerIndex(of: ledger).flatMap { ledgers[$0].fencedUntil }
+    }
 }

@@ -45,7 +45,7 @@ public struct DeadLetterSearch: Sendable {
 
 extension LedgerInspector {
     /// Performs one step of the search, and returns whether the search is complete.
-    public func search(_ search: inout DeadLetterSearch, where matches: (TaskRecord) -> Bool) -> Bool {
+    public func advanceDeadLetterSearch(_ search: inout DeadLetterSearch, where matches: (TaskRecord) -> Bool) -> Bool {
         var cursor = search.cursor
         defer { search.cursor = cursor }
         return scanDeadLetters(&cursor) { search.addIfMatching($0, matches: matches) }

@@ -66,7 +66,7 @@ public struct ErrorCause: Hashable, Sendable {
     public var pattern: String { ErrorPattern(of: cause.isEmpty ? location?.stableText ?? "" : cause).text }
 
     /// Returns an ID that is the same for all failures that one bug causes in tasks of this type.
-    public func group(of taskType: String) -> ErrorGroupID {
+    public func errorGroupID(forTaskType taskType: String) -> ErrorGroupID {
         ErrorGroupID(of: [taskType, type, ErrorPattern(of: cause).text, location?.stableText ?? ""])
     }
 

@@ -41,7 +41,8 @@ public struct ErrorGroup: Hashable, Sendable {
     public init(_ failure: TaskFailure, of record: TaskRecord, at time: Timestamp) {
         let error = ErrorCause(of: failure)
         self.init(
-            id: error.group(of: record.spec.type), taskType: record.spec.type, type: error.type, cause: error.cause,
+            id: error.errorGroupID(forTaskType: record.spec.type), taskType: record.spec.type, type: error.type,
+            cause: error.cause,
             location: error.location?.text, sample: record.id, first: time, last: time)
         queues = [record.spec.queue]
         if let version = error.version { versions = [version] }
@@ -61,7 +62,7 @@ public struct ErrorGroup: Hashable, Sendable {
         queues.insertUpToLimit(from: other.queues)
     }
 
-    public static func minute(of time: Timestamp) -> Int64 { time.milliseconds / 60_000 }
+    public static func minutesSinceEpoch(of time: Timestamp) -> Int64 { time.milliseconds / 60_000 }
 }
 
 /// Errors grouped by their cause.

@@ -11,7 +11,7 @@ public struct LedgerInspector {
     let counters: TaskOwner.Counters
     let uncommittedOutcomes: Set<TaskID>
 
-    func task(_ id: TaskID) -> TaskRecord? { ledgers.find(id) { $0 }?.value }
+    func task(_ id: TaskID) -> TaskRecord? { ledgers.findTask(id) { $0 }?.value }
 
     /// Returns whether a finished task's outcome is committed, so that clients may see it (rule R5).
     func isOutcomeVisible(_ record: TaskRecord) -> Bool {

@@ -21,8 +21,9 @@ struct OwnerMeters: Sendable {
             queues = queues.filter { !$0.value.isExpired(at: now) }
             guard queues.count < Limits.meteredQueues else { return }
         }
-        queues[queue, default: QueueMeter(start: firstMeasurementAt ?? now, empty: QueueStatistics())].record(
-            at: now, change)
+        queues[queue, default: QueueMeter(start: firstMeasurementAt ?? now, empty: QueueStatistics())]
+            .updateCurrentBucket(
+                at: now, change)
         if firstMeasurementAt == nil { firstMeasurementAt = now }
     }
 
@@ -69,5 +70,5 @@ struct OwnerMeters: Sendable {
         if record.isDeadLetter { counters.failed += 1 }
     }
 
-    mutating func sampleDrainRate(at now: Instant) { drain.addSample(counters.ended, at: now) }
+    mutating func sampleDrainRate(at now: Instant) { drain.addSample(finishedCount: counters.ended, at: now) }
 }

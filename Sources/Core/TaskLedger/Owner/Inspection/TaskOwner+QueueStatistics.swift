@@ -12,20 +12,21 @@ extension TaskOwner {
     }
 
     /// Returns how long the queue's oldest ready task has been waiting, or nil if the queue has no ready task.
-    public func oldestAge(of queue: String, at now: Instant) -> Duration? {
-        scheduler.readyCountByQueue[queue] == nil ? nil : scheduler.ready.oldest(of: queue).map { max(.zero, now - $0) }
+    public func oldestReadyTaskAge(inQueue queue: String, at now: Instant) -> Duration? {
+        scheduler.readyCountByQueue[queue] == nil
+            ? nil : scheduler.ready.oldestEnqueueTime(inQueue: queue).map { max(.zero, now - $0) }
     }
 
     /// Returns how long the oldest ready task of any queue has been waiting. Includes queues that are at a limit, but
     /// not paused queues, whose tasks wait on purpose.
     public func longestWait(at now: Instant) -> Duration {
         scheduler.readyCountByQueue.keys.prefix(Limits.meteredQueues).filter { !scheduler.limits.isPaused($0) }
-            .compactMap { oldestAge(of: $0, at: now) }.max() ?? .zero
+            .compactMap { oldestReadyTaskAge(inQueue: $0, at: now) }.max() ?? .zero
     }
 
     /// Returns up to `count` queues, sorted by the wait of their oldest ready task and then by their running tasks,
     /// highest first.
-    public func longestWaits(upTo count: Int, at now: Instant) -> [NodeLiveStats.Queue] {
+    public func queuesWithLongestWaits(upTo count: Int, at now: Instant) -> [NodeLiveStats.Queue] {
         var running: [String: Int] = [:]
         var remaining = Limits.meteredQueues
         for owned in ledgers {
@@ -42,7 +43,7 @@ extension TaskOwner {
             NodeLiveStats.Queue(
                 name: name, ready: UInt64(max(0, scheduler.readyCountByQueue[name] ?? 0)),
                 running: UInt64(max(0, running)),
-                oldestAge: oldestAge(of: name, at: now))
+                oldestAge: oldestReadyTaskAge(inQueue: name, at: now))
         }
         return Array(
             queues.sorted {

@@ -11,10 +11,10 @@ extension TaskOwner {
         case .pending: break
         }
         if scheduler.limits.isPaused(record.spec.queue) { return .paused }
-        guard !isPaused, let index = index(of: record.id), ledgers[index].fencedUntil == nil,
+        guard !isPaused, let index = ledgerIndex(of: record.id), ledgers[index].fencedUntil == nil,
             leases.revoked[record.id] == nil, !ledgers[index].recovery.awaitsScan(record)
         else { return .moving }
-        return scheduler.readyWaitReason(queue: record.spec.queue, type: record.spec.type)
+        return scheduler.waitReasonForReadyTasks(queue: record.spec.queue, type: record.spec.type)
     }
 
     /// Returns the number of waiting tasks by queue, type and reason, sorted by queue. The ledgers and the ready queue
@@ -22,39 +22,40 @@ extension TaskOwner {
     public func waitingTaskCounts() -> [WaitingTasks] {
         var rows: [WaitingTasks] = []
         for (queue, counts) in inspector.statusCountsByQueue() where rows.count < Limits.waitingRows {
-            func addRow(_ reason: WaitReason, _ count: Int, of type: String? = nil) {
+            func addWaitingCount(_ reason: WaitReason, _ count: Int, of type: String? = nil) {
                 if count > 0 {
                     rows.append(WaitingTasks(queue: queue, type: type, reason: reason, count: UInt64(count)))
                 }
             }
             let retrying = ledgers.reduce(0) { $0 + ($1.primary.state.queues.retryingCounts[queue] ?? 0) }
-            addRow(.delayed, counts[Int(TaskStatus.scheduled.rawValue)] - retrying)
-            addRow(.retrying, retrying)
-            addRow(.others, counts[Int(TaskStatus.blocked.rawValue)])
+            addWaitingCount(.delayed, counts[Int(TaskStatus.scheduled.rawValue)] - retrying)
+            addWaitingCount(.retrying, retrying)
+            addWaitingCount(.others, counts[Int(TaskStatus.blocked.rawValue)])
             var pending = counts[Int(TaskStatus.pending.rawValue)]
             guard !scheduler.limits.isPaused(queue) else {
-                addRow(.paused, pending)
+                addWaitingCount(.paused, pending)
                 continue
             }
             // The ready queue also holds tasks of fenced ledgers, which `readyCountByQueue` excludes.
             var remaining = isPaused ? 0 : min(pending, scheduler.readyCountByQueue[queue] ?? 0)
-            for (type, count) in remaining > 0 ? scheduler.ready.counts(in: queue) : [] {
+            for (type, count) in remaining > 0 ? scheduler.ready.taskCountsByType(inQueue: queue) : [] {
                 let part = min(count, remaining)
-                addRow(scheduler.readyWaitReason(queue: queue, type: type), part, of: type)
+                addWaitingCount(scheduler.waitReasonForReadyTasks(queue: queue, type: type), part, of: type)
                 remaining -= part
                 pending -= part
             }
-            addRow(.moving, pending)
+            addWaitingCount(.moving, pending)
         }
         return Array(rows.prefix(Limits.waitingRows))
     }
 
     /// Returns the first task of the ordering key if `record` is waiting behind it.
     public func blockingLaneHead(of record: TaskRecord) -> TaskID? {
-        guard record.isBlockedByOrderingKey, let key = record.spec.orderingKey, let index = index(of: record.id) else {
+        guard record.isBlockedByOrderingKey, let key = record.spec.orderingKey, let index = ledgerIndex(of: record.id)
+        else {
             return nil
         }
-        return ledgers[index].primary.state.firstTask(of: key)
+        return ledgers[index].primary.state.firstTask(withOrderingKey: key)
     }
 
     public func waitCause(of record: TaskRecord, at now: Instant) -> WaitCause {
@@ -63,18 +64,20 @@ extension TaskOwner {
         case .processing: return record.lease?.isStarted == true ? .running : .granted
         case .scheduled: return record.isRetrying ? .retryBackoff : .notDue
         case .blocked:
-            guard record.isBlockedByOrderingKey, let index = index(of: record.id) else { return .dependencies }
-            return .order(behind: ledgers[index].primary.state.countBefore(record))
+            guard record.isBlockedByOrderingKey, let index = ledgerIndex(of: record.id) else { return .dependencies }
+            return .order(behind: ledgers[index].primary.state.laneTaskCount(aheadOf: record))
         case .pending: break
         }
         // Report a pause first, because it outlasts the other causes and only an operator can end it.
         if scheduler.limits.isPaused(record.spec.queue) { return .queuePaused }
         if let until = leases.revoked[record.id] { return .fence(until: until) }
-        if let index = index(of: record.id), let until = ledgers[index].fencedUntil { return .fence(until: until) }
+        if let index = ledgerIndex(of: record.id), let until = ledgers[index].fencedUntil {
+            return .fence(until: until)
+        }
         if isPaused { return .ownerPaused }
         if let cause = scheduler.gates.waitCause(of: record.spec.type) { return cause }
-        guard let index = index(of: record.id) else { return .next }
-        if let shortage = scheduler.limits.shortage(of: record.spec.queue) { return .queueLimited(shortage) }
+        guard let index = ledgerIndex(of: record.id) else { return .next }
+        if let shortage = scheduler.limits.creditShortage(ofQueue: record.spec.queue) { return .queueLimited(shortage) }
         let items = scheduler.ready.itemsAhead(
             of: readyItem(for: record, in: ledgers[index].primary.id), limit: Limits.countedAhead + 1)
         let alive = items.count { $0.id != record.id && readyTask(for: $0) != nil }

@@ -13,7 +13,7 @@ public struct TaskSearch: Sendable {
         case texts
         case payloads
 
-        fileprivate func bytes(of record: TaskRecord) -> Int {
+        fileprivate func searchedByteCount(of record: TaskRecord) -> Int {
             guard self != .names else { return 0 }
             return record.spec.cost - (self == .texts ? record.spec.payload.count : 0)
                 + (record.failure?.message.utf8.count ?? 0)
@@ -59,8 +59,8 @@ public struct TaskSearch: Sendable {
     }
 
     /// Adds the task to the results if `select` returns a record, and returns the cost that was charged to the budget.
-    fileprivate mutating func examine(_ record: TaskRecord, select: (TaskRecord) -> TaskRecord?) -> Int {
-        let cost = 1 + scope.bytes(of: record) / Limits.searchBytesPerTask
+    fileprivate mutating func addIfSelected(_ record: TaskRecord, select: (TaskRecord) -> TaskRecord?) -> Int {
+        let cost = 1 + scope.searchedByteCount(of: record) / Limits.searchBytesPerTask
         budget -= cost
         cursor = record.id
         if let record = select(record) { tasks.append(record) }
@@ -72,24 +72,24 @@ extension LedgerInspector {
     /// Performs one step of the search, and returns whether the search is complete.
     ///
     /// - Parameter select: Returns the record to include in the results, or nil if the task does not match.
-    public func search(_ search: inout TaskSearch, select: (TaskRecord) -> TaskRecord?) -> Bool {
+    public func advanceTaskSearch(_ search: inout TaskSearch, select: (TaskRecord) -> TaskRecord?) -> Bool {
         var remaining = min(settings.tasksPerStep, Limits.searchedPerStep)
         var isComplete = false
         // The newest task of each ledger that has not been examined yet.
-        var heads = ledgers.map { $0.primary.state.tasks.newest(before: search.cursor) }
+        var heads = ledgers.map { $0.primary.state.tasks.newestTaskID(before: search.cursor) }
         while !isComplete, let index = heads.indices.max(by: { (heads[$0] ?? .first) < (heads[$1] ?? .first) }),
             heads[index] != nil
         {
             let nextNewest = heads.indices.filter { $0 != index }.compactMap { heads[$0] }.max()
             heads[index] = nil
-            ledgers[index].primary.state.tasks.forEachNewest(before: search.cursor) { record in
+            ledgers[index].primary.state.tasks.forEachNewestFirst(before: search.cursor) { record in
                 if let nextNewest, record.id < nextNewest {
                     heads[index] = record.id
                     return true
                 }
                 isComplete = search.shouldStop(before: record.id)
                 if isComplete || remaining <= 0 { return true }
-                remaining -= search.examine(record, select: select)
+                remaining -= search.addIfSelected(record, select: select)
                 return false
             }
             if remaining <= 0, !isComplete { return false }

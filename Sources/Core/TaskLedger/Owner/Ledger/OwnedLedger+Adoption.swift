@@ -30,7 +30,7 @@ extension OwnedLedger {
         }
         // A task adopted from one replica has a marker, so it does not run again when a second replica offers it.
         let isMissed =
-            isFromOrphan && state.mayHaveMissed(acceptance.id, in: primary.id, at: now)
+            isFromOrphan && state.mayHaveLostTask(acceptance.id, in: primary.id, at: now)
             && state.keys[acceptance.adoptionMarker].map { $0.expiresAt <= now } ?? true
         guard
             isForeign || isMissed
@@ -69,7 +69,7 @@ extension OwnedLedger {
             case .acceptedTogether(let acceptances) where acceptances.first?.spec.group == nil: acceptances.first
             default: nil
             }
-        guard let shard = first.map({ OrphanedCopy.shard(of: $0.id, $0.spec) }) else { return true }
+        guard let shard = first.map({ OrphanedCopy.adoptingShard(for: $0.id, spec: $0.spec) }) else { return true }
         return shards.acceptsKeys(of: shard)
     }
 
@@ -88,7 +88,7 @@ extension OwnedLedger {
 
 extension Acceptance {
     fileprivate var adoptionMarker: KeyName {
-        OrphanedCopy.adoptionMarker(of: id, in: OrphanedCopy.shard(of: id, spec))
+        OrphanedCopy.adoptionMarkerKey(of: id, in: OrphanedCopy.adoptingShard(for: id, spec: spec))
     }
 }
 

@@ -7,11 +7,11 @@ public import ApusPrimitives
 /// ended and when it became the primary. It keeps this record for 30 days, and adopts each task in that range once. The
 /// record is stored like an idempotency key, so that every replica and snapshot has it.
 extension OwnedLedger {
-    mutating func recordMissedRange(at now: Instant, timestamp: Timestamp) {
+    mutating func recordPossiblyLostTaskRange(at now: Instant, timestamp: Timestamp) {
         let ledger = primary.id
         let newest = [primary.state.tasks.newest, primary.state.evictions.highestID].compactMap(\.self).max()
         let marker = KeyBinding(
-            name: OrphanedCopy.missedRangeMarker(of: ledger),
+            name: OrphanedCopy.missedRangeMarkerKey(of: ledger),
             body: BodyDigest(high: UInt64(clamping: timestamp.milliseconds), low: 0),
             task: newest ?? TaskID(high: 0, low: 0), expiresAt: now + Limits.adoptionMarkerRetention)
         bindKeys([marker])
@@ -20,8 +20,8 @@ extension OwnedLedger {
 
 extension LedgerState {
     /// Returns whether a task may have been accepted by a primary whose replica was absent at the last forced failover.
-    func mayHaveMissed(_ id: TaskID, in ledger: LedgerID, at now: Instant) -> Bool {
-        guard let marker = keys[OrphanedCopy.missedRangeMarker(of: ledger)], marker.expiresAt > now else {
+    func mayHaveLostTask(_ id: TaskID, in ledger: LedgerID, at now: Instant) -> Bool {
+        guard let marker = keys[OrphanedCopy.missedRangeMarkerKey(of: ledger)], marker.expiresAt > now else {
             return false
         }
         return id > marker.task && UInt64(clamping: id.createdAt.milliseconds) <= marker.body.high

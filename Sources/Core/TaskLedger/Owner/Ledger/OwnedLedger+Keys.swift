@@ -7,7 +7,7 @@ extension OwnedLedger {
 
     /// Binds a key, replacing any earlier binding. Extends the expiry if necessary, because the binding that expires
     /// later wins.
-    mutating func rebind(
+    mutating func rebindKey(
         _ name: KeyName, to task: TaskID, body: BodyDigest = BodyDigest(high: 0, low: 0), until: Instant
     ) {
         let earlier = primary.state.keys[name].map { $0.expiresAt + .milliseconds(1) } ?? until
@@ -16,7 +16,7 @@ extension OwnedLedger {
 
     /// Returns the decision that follows from a bound key or a known task ID, or nil if the task is new.
     @inline(__always)
-    func existingDecision(_ spec: TaskSpec, _ id: TaskID, at now: Instant) -> KeyedDecision? {
+    func duplicateSubmissionDecision(_ spec: TaskSpec, _ id: TaskID, at now: Instant) -> KeyedDecision? {
         // Read in place, because copying the state would retain each of its parts.
         if let name = spec.keyName, let bound = primary.state.keys[name], bound.expiresAt > now {
             return bound.body == spec.idempotency?.body ? .repeated(bound.task) : .conflict(bound.task)
@@ -31,10 +31,10 @@ extension OwnedLedger {
     mutating func updateUniqueKey(afterOutcomeOf record: TaskRecord, limits: Retention) {
         guard let unique = record.spec.unique, let lane = record.spec.orderingKey else { return }
         if case .period = unique.until, record.willNeverRun,
-            let held = primary.state.keys[Uniqueness.holderKey(of: lane)], held.task == record.id,
+            let held = primary.state.keys[Uniqueness.uniqueHolderKey(ofLane: lane)], held.task == record.id,
             held.body != .releasedPeriod
         {
-            rebind(held.name, to: record.id, body: .releasedPeriod, until: held.expiresAt)
+            rebindKey(held.name, to: record.id, body: .releasedPeriod, until: held.expiresAt)
         }
         let others = primary.state.unsuccessfulReplacements[lane, default: 0] - (record.status == .completed ? 0 : 1)
         // A task that never started has replaced nothing.
@@ -42,7 +42,7 @@ extension OwnedLedger {
             primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map({ $0.task < record.id }) ?? true
         else { return }
         let lifetime = Duration.milliseconds(limits.deadLetterMilliseconds)
-        rebind(Uniqueness.newestTaskKey(in: lane), to: record.id, until: record.enqueuedAt + lifetime)
+        rebindKey(Uniqueness.newestTaskKey(in: lane), to: record.id, until: record.enqueuedAt + lifetime)
     }
 
     /// Returns whether a new run of this finished task would override a newer payload of a `replace` key, or hide a
@@ -52,7 +52,7 @@ extension OwnedLedger {
         if record.spec.isSignal { return hasSignal(record.spec, at: now) }
         guard record.spec.unique?.onRepeat == .replace else { return false }
         let ended = primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map { [$0.task] } ?? []
-        return (primary.state.lane(of: lane) + ended).contains { $0 > record.id }
+        return (primary.state.taskIDs(withOrderingKey: lane) + ended).contains { $0 > record.id }
     }
 
     // MARK: Signals
@@ -61,8 +61,8 @@ extension OwnedLedger {
     /// all its tasks may be waiting for it.
     func hasSignal(_ spec: TaskSpec, at now: Instant) -> Bool {
         guard spec.isSignal, let lane = spec.orderingKey else { return false }
-        if primary.state.lastTask(of: lane) != nil { return true }
-        guard let held = primary.state.keys[Uniqueness.holderKey(of: lane)] else { return false }
+        if primary.state.lastTask(withOrderingKey: lane) != nil { return true }
+        guard let held = primary.state.keys[Uniqueness.uniqueHolderKey(ofLane: lane)] else { return false }
         return held.expiresAt > now && mayHaveSignalValue(of: held.task)
     }
 
@@ -77,7 +77,7 @@ extension OwnedLedger {
     mutating func bindSignalKey(_ record: TaskRecord, at now: Instant) {
         guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
         let lifetime = Duration.milliseconds(Int64(clamping: record.spec.resultTTL))
-        rebind(Uniqueness.holderKey(of: lane), to: record.id, until: now + lifetime)
+        rebindKey(Uniqueness.uniqueHolderKey(ofLane: lane), to: record.id, until: now + lifetime)
     }
 
     // MARK: Schedule firings

@@ -14,7 +14,7 @@ extension OwnedLedger {
     ) {
         let backups = primary.backups
         let liveBackups = backups.filter { candidates.contains($0) || suspects.contains($0) }
-        func isSlow(_ replica: StoreHolder) -> Bool { primary.slowBackups.contains(replica.name, at: now) }
+        func isSlow(_ replica: StoreHolder) -> Bool { primary.slowBackups.isMarkedSlow(replica.name, at: now) }
         if liveBackups.count + 1 > copies, let slow = liveBackups.first(where: { isSlow($0) && $0 != successor }) {
             primary.requestRemoval(slow, into: &effects)
         }

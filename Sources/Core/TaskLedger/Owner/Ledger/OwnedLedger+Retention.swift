@@ -5,7 +5,7 @@ extension OwnedLedger {
     /// Records that the registry has stored a task's outcome, and returns whether that may allow an eviction.
     mutating func markOutcomeStored(_ record: TaskRecord) -> Bool {
         if record.spec.isWorkflow {
-            workflows.markStored(record.id)
+            workflows.markOutcomeStored(record.id)
             if record.stepCount == 0 {
                 retention.releaseSteps(of: record.id, in: primary.state)
             } else if retention.retainForRetry(record) {
@@ -56,7 +56,7 @@ extension OwnedLedger {
         guard let part = record.spec.workflow, part.workflow != record.id,
             let status = primary.state.status(of: part.workflow)
         else { return false }
-        return !status.isFinal || hasRegistry && !workflows.isStored(part.workflow)
+        return !status.isFinal || hasRegistry && !workflows.isOutcomeStored(part.workflow)
     }
 
     /// Returns whether the workflow has failed and its steps are exempt from eviction.

@@ -8,14 +8,14 @@ extension OwnedLedger {
 
     /// Returns a workflow's tasks outside of groups, sorted by ID. Includes only the compensations and callbacks of the
     /// current run.
-    func members(of root: TaskRecord) -> [TaskRecord] {
+    func ungroupedTasks(ofWorkflow root: TaskRecord) -> [TaskRecord] {
         (workflows[root.id]?.members ?? []).sorted().compactMap { primary.state[$0] }
             .filter { !$0.spec.isEnqueuedByWorkflow || $0.spec.round == root.run - 1 }
     }
 
     func stepCount(of root: TaskRecord) -> UInt32 {
         let grouped = workflows[root.id]?.groups.reduce(0) { $0 + $1.members.count } ?? 0
-        return UInt32(clamping: grouped + members(of: root).count { $0.spec.workflow?.isStep == true })
+        return UInt32(clamping: grouped + ungroupedTasks(ofWorkflow: root).count { $0.spec.workflow?.isStep == true })
     }
 
     /// Returns one unsuccessful step from each group that has any.
@@ -32,7 +32,7 @@ extension OwnedLedger {
         else {
             return nil
         }
-        let members = members(of: record)
+        let members = ungroupedTasks(ofWorkflow: record)
         guard let groups = workflows[root]?.groups, !groups.isEmpty else { return [record] + members }
         record.groups = groups.map(\.counts)
         let samples = groups.flatMap(\.samples).compactMap { primary.state[$0] }
@@ -43,7 +43,7 @@ extension OwnedLedger {
     func parentLists(of task: TaskRecord, in root: TaskRecord) -> [SortedChunks<TaskID>] {
         let groups = workflows[root.id]?.groups ?? []
         if let name = task.spec.join?.group { return groups.filter { $0.name == name }.map(\.members) }
-        let steps = members(of: root).filter { $0.spec.workflow?.isStep == true && !$0.spec.isGate }
+        let steps = ungroupedTasks(ofWorkflow: root).filter { $0.spec.workflow?.isStep == true && !$0.spec.isGate }
         let (parents, joined) = (Set(steps.flatMap(\.spec.dependencies.parents)), steps.map(\.spec.join?.group))
         var leaves = SortedChunks<TaskID>()
         for step in steps where !parents.contains(step.id) { leaves.insert(step.id) }
@@ -76,7 +76,8 @@ extension OwnedLedger {
     func mayBeCompensated(_ step: TaskRecord, _ root: TaskRecord?) -> Bool {
         guard let root, step.spec.saga != .outerWorkflow else { return step.spec.saga != nil }
         guard root.status != .completed else { return false }
-        return step.spec.saga != nil || members(of: root).contains { $0.spec.workflow?.compensation != nil }
+        return step.spec.saga != nil
+            || ungroupedTasks(ofWorkflow: root).contains { $0.spec.workflow?.compensation != nil }
     }
 
     /// Removes a workflow's root or one of its tasks from the indexes. Call this before the record is evicted.

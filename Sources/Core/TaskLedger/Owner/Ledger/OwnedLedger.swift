@@ -4,7 +4,7 @@ import ApusPrimitives
 /// derived from them.
 ///
 /// Each new term creates a new value, and the recovery scan rebuilds the derived state. Task entries must be appended
-/// through `TaskOwner.record`, which also updates the state that all ledgers share.
+/// through `TaskOwner.appendEvent`, which also updates the state that all ledgers share.
 ///
 /// The value holds dozens of buffers, so always mutate it in place: while a copy exists, the next change duplicates the
 /// buffer that it touches. Read-only methods on the per-task path are `@inline(__always)`, because a call on an array
@@ -154,7 +154,7 @@ struct OwnedLedger: Sendable {
     ///
     /// A resend of the winning report is not a duplicate, nor is an attempt that did not finish the task. A duplicate
     /// is resent until it is settled, but counts once.
-    mutating func registerDuplicate(_ report: AttemptReport, of final: FencingToken?) -> Bool {
+    mutating func recordDuplicateOutcome(_ report: AttemptReport, finalToken final: FencingToken?) -> Bool {
         switch report.outcome {
         case .stopped, .released, .suspended: return false
         case .completed, .failed:
@@ -183,7 +183,7 @@ extension [OwnedLedger] {
     /// Finds a task with a single lookup, and returns its ledger's index and the value that `read` extracts from its
     /// record.
     @inline(__always)
-    func find<Value>(_ id: TaskID, _ read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
+    func findTask<Value>(_ id: TaskID, _ read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
         let tag = id.ledgerTag
         let guess = firstIndex { TaskID.tag(of: $0.primary.id) == tag }
         if let guess, let value = self[guess].primary.state.tasks.withRecord(id, read) { return (guess, value) }
@@ -195,6 +195,6 @@ extension [OwnedLedger] {
 
     /// Returns whether the task is inherited, and the recovery scan of its ledger has not reached it.
     func awaitsRecoveryScan(_ record: TaskRecord) -> Bool {
-        isRecovering && find(record.id, { _ in () }).map { self[$0.index].recovery.awaitsScan(record) } ?? false
+        isRecovering && findTask(record.id, { _ in () }).map { self[$0.index].recovery.awaitsScan(record) } ?? false
     }
 }

@@ -17,14 +17,18 @@ struct Expirations: Sendable {
     /// Expired steps whose workflow has been evicted.
     private var released: [TaskID] = []
 
-    func hasDue(by time: Timestamp) -> Bool { !released.isEmpty || entries.first.map { $0.at <= time } ?? false }
+    func hasExpiredTasks(by time: Timestamp) -> Bool {
+        !released.isEmpty || entries.first.map { $0.at <= time } ?? false
+    }
 
     mutating func add(_ id: TaskID, at time: Timestamp) { entries.insertIfAbsent(Entry(at: time, id: id)) }
     mutating func remove(_ id: TaskID, at time: Timestamp) { entries.remove(Entry(at: time, id: id)) }
-    mutating func add(_ step: TaskID, after workflow: TaskID) { deferred[workflow, default: []].append(step) }
+    mutating func deferExpiry(ofStep step: TaskID, forWorkflow workflow: TaskID) {
+        deferred[workflow, default: []].append(step)
+    }
     mutating func releaseSteps(of workflow: TaskID) { released += deferred.removeValue(forKey: workflow) ?? [] }
 
-    mutating func popDue(by time: Timestamp) -> TaskID? {
-        hasDue(by: time) ? released.popLast() ?? entries.popFirst()?.id : nil
+    mutating func popExpiredTask(by time: Timestamp) -> TaskID? {
+        hasExpiredTasks(by: time) ? released.popLast() ?? entries.popFirst()?.id : nil
     }
 }

@@ -13,7 +13,7 @@ struct ResultFileTracker: Sendable {
 
     func isSettled(_ id: TaskID) -> Bool { unsettled[id] == nil }
 
-    mutating func recordChange() { changeCount += 1 }
+    mutating func incrementChangeCount() { changeCount += 1 }
 
     mutating func markUnsettled(_ id: TaskID) { unsettled[id, default: 0] += 1 }
 

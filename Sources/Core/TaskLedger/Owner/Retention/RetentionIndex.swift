@@ -192,10 +192,10 @@ struct RetentionIndex: Sendable {
     var nextUnwritten: TaskID? { unwritten.position(after: unwrittenCursor).map { unwritten[$0] } }
 
     /// Moves `nextUnwritten` past an outcome that has to stay.
-    mutating func skipUnwritten(_ id: TaskID) { unwrittenCursor = id }
+    mutating func skipUnwrittenOutcome(_ id: TaskID) { unwrittenCursor = id }
 
     /// Removes an outcome that is evicted before the registry has it.
-    mutating func dropUnwritten(_ id: TaskID) { unwritten.remove(id) }
+    mutating func dropUnwrittenOutcome(_ id: TaskID) { unwritten.remove(id) }
 
     /// Resets the cursor at the end of `unwritten`, so that the next pass reconsiders the outcomes that had to stay.
     mutating func resetUnwrittenCursor() { if nextUnwritten == nil { unwrittenCursor = nil } }
@@ -204,7 +204,7 @@ struct RetentionIndex: Sendable {
 
     /// Checks that every finished task is in a list, and that steps are retained only for a workflow that needs them.
     /// Returns a description of the first violation, or nil if there is none.
-    func firstViolation(in ledger: OwnedLedger) -> String? {
+    func firstInvariantViolation(in ledger: OwnedLedger) -> String? {
         let state = ledger.primary.state
         let listed = unwrittenDeadLetters.union(evictableDeadLetters.map(\.id))
         let known = Set(deadLetters.map(\.id))

@@ -30,7 +30,7 @@ public struct ScrubPlan: Sendable {
     /// Returns the next result to verify, or nil if none is due.
     ///
     /// - Parameter all: Returns all results. Called when a pass starts.
-    public mutating func nextResult(at now: Instant, among all: () -> [ResultID]) -> ResultID? {
+    public mutating func nextResultToVerify(at now: Instant, among all: () -> [ResultID]) -> ResultID? {
         if let id = suspectResults.popFirst() { return id }
         if waiting.isEmpty, now >= nextPass {
             waiting = Deque(all())

@@ -69,7 +69,7 @@ extension TaskOwner {
     ///
     /// - Parameter request: Creates a request number for each ledger that this step changes. The effect
     ///   `accepted(request)` follows once that ledger's changes are committed.
-    public mutating func changeDeadLetters(
+    public mutating func retryOrPurgeDeadLetters(
         _ progress: inout BulkChangeProgress, isPurge: Bool, at now: Instant, timestamp: Timestamp,
         request: () -> UInt64,
         where matches: (TaskRecord) -> Bool

@@ -48,7 +48,8 @@ extension TaskOwner {
     ///
     /// - Parameter token: The token of the stored outcome. The task may have a later outcome by now.
     public mutating func handleOutcomeStored(_ id: TaskID, under token: FencingToken) {
-        guard let (index, record) = ledgers.find(id, { $0 }), record.status.isFinal, record.resultToken == token else {
+        guard let (index, record) = ledgers.findTask(id, { $0 }), record.status.isFinal, record.resultToken == token
+        else {
             return
         }
         if ledgers[index].markOutcomeStored(record) { evictExcessOutcomes(in: index) }
@@ -57,7 +58,7 @@ extension TaskOwner {
     /// Evicts a finished task immediately. If it is still listed as evictable, a later eviction pass skips it.
     mutating func evict(_ record: TaskRecord, in index: Int) {
         ledgers[index].retention.remove(record)
-        self.record(.evicted(record.id), in: index)
+        self.appendEvent(.evicted(record.id), in: index)
     }
 
     /// Evicts up to `tasksPerStep` outcomes that exceed the limits on their number, bytes or files.
@@ -100,11 +101,11 @@ extension TaskOwner {
                 $0.isStoredValue || ledgers[index].mustRetain($0)
             }
             if isRetained == true || uncommittedOutcomes.contains(oldest) {
-                ledgers[index].retention.skipUnwritten(oldest)
+                ledgers[index].retention.skipUnwrittenOutcome(oldest)
             } else {
-                ledgers[index].retention.dropUnwritten(oldest)
+                ledgers[index].retention.dropUnwrittenOutcome(oldest)
                 meters.counters.outcomesEvictedEarly += 1
-                record(.evicted(oldest), in: index)
+                appendEvent(.evicted(oldest), in: index)
             }
         }
     }
@@ -121,7 +122,7 @@ extension TaskOwner {
         }
         if found.isHeld { return false }
         if !settings.hasRegistry { meters.counters.outcomesEvictedEarly += 1 }
-        self.record(.evicted(id), in: index)
+        self.appendEvent(.evicted(id), in: index)
         return true
     }
 
@@ -138,13 +139,13 @@ extension TaskOwner {
             var remaining = settings.tasksPerStep
             var postponed: [TaskID] = []
             defer { for id in postponed { ledgers[index].retention.expirations.add(id, at: wallClock) } }
-            while remaining > 0, let id = ledgers[index].retention.expirations.popDue(by: wallClock) {
+            while remaining > 0, let id = ledgers[index].retention.expirations.popExpiredTask(by: wallClock) {
                 remaining -= 1
                 // A postponed task may have been retried or evicted in the meantime.
                 guard let record = ledgers[index].primary.state[id], let end = record.retainedUntil, end <= wallClock
                 else { continue }
                 if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.contains(root) {
-                    ledgers[index].retention.expirations.add(id, after: root)
+                    ledgers[index].retention.expirations.deferExpiry(ofStep: id, forWorkflow: root)
                 } else if !isVisible(record) || record.hasPendingCallback || parents.isAwaited(id) {
                     postponed.append(id)
                 } else {
@@ -156,14 +157,14 @@ extension TaskOwner {
 
     /// Returns whether `evictExpiredOutcomes` has work to do at `time`.
     public func hasExpiredOutcomes(by time: Timestamp) -> Bool {
-        ledgers.indices.contains { ledgers[$0].retention.expirations.hasDue(by: time) }
+        ledgers.indices.contains { ledgers[$0].retention.expirations.hasExpiredTasks(by: time) }
     }
 
     /// Returns whether a completed step is stored only because other steps of its workflow have a longer `resultTTL`.
     /// The step's own lifetime counts from the end of the workflow.
     public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
         guard step.status == .completed, let part = step.spec.workflow, part.isStep,
-            let end = ledgers.find(part.workflow, { $0.finishedAt })?.value
+            let end = ledgers.findTask(part.workflow, { $0.finishedAt })?.value
         else { return false }
         return end + .milliseconds(Int64(clamping: step.spec.resultTTL)) <= wallClock
     }
@@ -193,20 +194,20 @@ extension TaskOwner {
 
     /// Records a result's new holders, after some former holders have left or lost their disks.
     public mutating func updateResultHolders(_ id: ResultID, to holders: [StoreHolder]) {
-        guard !holders.isEmpty, let index = index(of: id.task),
+        guard !holders.isEmpty, let index = ledgerIndex(of: id.task),
             let (known, detached) = ledgers[index].primary.state[id.task]?.detachedResult, known == id,
             detached.holders != holders
         else { return }
-        record(.resultMoved(id.task, id.token, to: Array(holders.prefix(Limits.copies))), in: index)
+        appendEvent(.resultMoved(id.task, id.token, to: Array(holders.prefix(Limits.copies))), in: index)
     }
 
     /// Returns whether `holder` must keep a result that it stores.
-    public func resultNeed(of id: ResultID, by holder: StoreHolder) -> ResultNeed {
+    public func resultRetentionDecision(for id: ResultID, heldBy holder: StoreHolder) -> ResultNeed {
         guard resultFiles.isSettled(id.task), ledgers.allSatisfy(\.recovery.areInheritedEntriesCommitted) else {
             return .needed
         }
         if let record = task(id.task) {
-            return record.resultNeed(of: id.token, by: holder, isSettled: isVisible(record))
+            return record.resultRetentionNeed(of: id.token, by: holder, isSettled: isVisible(record))
         }
         return hasEvicted(id.task) ? .obsolete : .unknown
     }
@@ -216,7 +217,7 @@ extension Limits {
     /// The number of outcomes that a ledger keeps although the registry has them.
     public static let cachedOutcomes = 10_000
     /// Approximate bytes that the records of signals and files may occupy in one ledger. Their keys then leave about a third
-    /// of `boundKeyBytes` to other keys.
+    /// of `maxKeyBytes` to other keys.
     public static let storedValueBytes = 512 << 20
     /// The number of ledgers without a founder, newest in the cluster first, that keep outcomes like other ledgers.
     /// Each node restart leaves one such ledger.

@@ -43,7 +43,7 @@ extension TaskOwner {
     }
 
     /// Returns the seconds after which the first of these tasks may fit: 1...`Limits.retryAfterSeconds`.
-    public func retryAfter(_ specs: some Sequence<TaskSpec>) -> Int {
+    public func secondsUntilCapacity(for specs: some Sequence<TaskSpec>) -> Int {
         guard let first = specs.first(where: { _ in true }), countWithinCapacity(CollectionOfOne(first)) == 0 else {
             return 1
         }
@@ -66,7 +66,7 @@ struct DrainRate: Sendable {
     /// Samples of the total number of finished tasks, oldest first.
     private var samples: [(at: Instant, ended: UInt64)] = []
 
-    mutating func addSample(_ ended: UInt64, at now: Instant) {
+    mutating func addSample(finishedCount ended: UInt64, at now: Instant) {
         if let last = samples.last, now - last.at < Limits.drainWindow / 10 { return }
         samples.append((now, ended))
         // Keep one sample that is older than the window, so that the samples span the whole window.

@@ -23,9 +23,9 @@ extension TaskOwner {
     ///
     /// - Parameter id: The ID that the submission would have as a task of its own.
     /// - Returns: The task into which the submission was merged, or nil if it needs its own task.
-    mutating func coalesce(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> TaskID? {
+    mutating func coalesceByUniqueKey(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> TaskID? {
         guard let unique = spec.unique, let lane = spec.orderingKey else { return nil }
-        let last = ledgers[index].primary.state.lastTask(of: lane)
+        let last = ledgers[index].primary.state.lastTask(withOrderingKey: lane)
         if let last { ensureRecovered(last, in: index) }
         guard unique.onRepeat != .keep else {
             return coalesceKeepingFirst(last, for: spec, id, lane, in: index, at: now)
@@ -37,15 +37,15 @@ extension TaskOwner {
                 ?? nil
         else { return nil }
         guard change.payload != nil else {
-            amend(last, change, in: index)
+            amendTask(last, change, in: index)
             return nil
         }
         change.binding =
-            binding(of: spec, to: last, at: now)
+            makeKeyBinding(of: spec, to: last, at: now)
             ?? KeyBinding(
                 name: marker, body: BodyDigest(high: 0, low: 0), task: last,
                 expiresAt: now + Limits.coalescedRequestRetention)
-        amend(last, change, in: index)
+        amendTask(last, change, in: index)
         return last
     }
 
@@ -55,7 +55,7 @@ extension TaskOwner {
         let unfinished = last.flatMap { ledgers[index].primary.state[$0] }.flatMap {
             $0.mayStillRun(at: now) ? $0 : nil
         }
-        let held = ledgers[index].primary.state.keys[Uniqueness.holderKey(of: lane)].flatMap {
+        let held = ledgers[index].primary.state.keys[Uniqueness.uniqueHolderKey(ofLane: lane)].flatMap {
             $0.expiresAt > now && $0.body != .releasedPeriod ? $0.task : nil
         }
         let kept: TaskID? =
@@ -66,7 +66,7 @@ extension TaskOwner {
             case .period: held.flatMap { ledgers[index].primary.state[$0]?.willNeverRun == true ? nil : $0 }
             }
         guard let kept else { return nil }
-        var change = Amendment(binding: binding(of: spec, to: kept, at: now))
+        var change = Amendment(binding: makeKeyBinding(of: spec, to: kept, at: now))
         if spec.isSignal, let unfinished {
             markSignalAwaited(kept)
             // A signal must last as long as its longest waiter.
@@ -80,11 +80,11 @@ extension TaskOwner {
         }
         // Use an amendment instead of `keysBound`: a new primary adopts `keysBound` from a tail, so the key could name
         // a task that was not adopted.
-        if change != Amendment() { amend(kept, change, in: index) }
+        if change != Amendment() { amendTask(kept, change, in: index) }
         return kept
     }
 
-    private func binding(of spec: TaskSpec, to task: TaskID, at now: Instant) -> KeyBinding? {
+    private func makeKeyBinding(of spec: TaskSpec, to task: TaskID, at now: Instant) -> KeyBinding? {
         Acceptance(id: task, spec: spec, at: now).binding
     }
 }
@@ -141,7 +141,7 @@ extension Acceptance {
     var periodBinding: KeyBinding? {
         guard case .period(let milliseconds)? = spec.unique?.until, let lane = spec.orderingKey else { return nil }
         return KeyBinding(
-            name: Uniqueness.holderKey(of: lane), body: BodyDigest(high: 0, low: 0), task: id,
+            name: Uniqueness.uniqueHolderKey(ofLane: lane), body: BodyDigest(high: 0, low: 0), task: id,
             expiresAt: enqueuedAt + .milliseconds(Int64(clamping: milliseconds)))
     }
 }

@@ -68,7 +68,7 @@ extension TaskOwner {
     public mutating func submit(
         _ specs: [TaskSpec], ids: [TaskID], isResend: [Bool], home ledger: LedgerID, request: UInt64, at now: Instant
     ) throws(KeyedRejection) -> [KeyedDecision] {
-        guard let index = index(of: ledger) else { throw .notHome }
+        guard let index = ledgerIndex(of: ledger) else { throw .notHome }
         let isWorkflow = specs.first?.isWorkflow == true
         for spec in isWorkflow ? specs.prefix(1) : specs[...] {
             guard let shard = spec.homeShard, ledgers[index].shards.contains(shard) else { throw .notHome }
@@ -81,8 +81,10 @@ extension TaskOwner {
         }
         // Known tasks need no capacity, but looking them up is worthwhile only if the whole batch does not fit.
         if capacityRejection(for: specs, in: index, at: now) != nil {
-            let new = zip(specs, ids).filter { ledgers[index].existingDecision($0, $1, at: now) == nil }.map(\.0)
-                .filter { !ledgers[index].hasSignal($0, at: now) }
+            let new = zip(specs, ids).filter { ledgers[index].duplicateSubmissionDecision($0, $1, at: now) == nil }.map(
+                \.0
+            )
+            .filter { !ledgers[index].hasSignal($0, at: now) }
             if !new.isEmpty, let shortage = capacityRejection(for: new, in: index, at: now) { throw shortage }
         }
         var decisions: [KeyedDecision] = []
@@ -97,19 +99,19 @@ extension TaskOwner {
     private mutating func decideSubmission(
         _ spec: TaskSpec, _ id: TaskID, isResend: Bool, in index: Int, at now: Instant
     ) -> KeyedDecision {
-        if let decision = ledgers[index].existingDecision(spec, id, at: now) { return decision }
-        if spec.expiry != 0, let task = coalesce(spec, id, in: index, at: now) { return .coalesced(task) }
+        if let decision = ledgers[index].duplicateSubmissionDecision(spec, id, at: now) { return decision }
+        if spec.expiry != 0, let task = coalesceByUniqueKey(spec, id, in: index, at: now) { return .coalesced(task) }
         // Check only resent tasks: a new ID may look old because the node that generated it has a slow clock.
         if isResend, spec.idempotency == nil, ledgers[index].primary.state.evictions.mayContain(id) {
             return .unknown(id)
         }
         guard spec.expiry != 0 else { return .late(id) }
-        guard countWithinQueueLimits([spec]) == 1 else { return .queueFull(id) }
+        guard prefixLengthWithinQueueLimits(of: [spec]) == 1 else { return .queueFull(id) }
         let acceptance = Acceptance(id: id, spec: spec, at: now)
-        record(.accepted(acceptance), in: index)
+        appendEvent(.accepted(acceptance), in: index)
         // The binding of a cancelled task may expire later than the new binding, and would then take precedence.
         if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != id {
-            ledgers[index].rebind(period.name, to: id, until: period.expiresAt)
+            ledgers[index].rebindKey(period.name, to: id, until: period.expiresAt)
         }
         meters.recordArrival(in: spec.queue, at: now)
         return .accepted(id)
@@ -119,9 +121,9 @@ extension TaskOwner {
     private mutating func decideWorkflowSubmission(
         _ specs: [TaskSpec], _ ids: [TaskID], in index: Int, at now: Instant
     ) throws(KeyedRejection) -> KeyedDecision {
-        if let decision = ledgers[index].existingDecision(specs[0], ids[0], at: now) { return decision }
+        if let decision = ledgers[index].duplicateSubmissionDecision(specs[0], ids[0], at: now) { return decision }
         if let shortage = capacityRejection(for: specs, in: index, at: now) { throw shortage }
-        guard firstFullQueue(specs) == nil else { return .queueFull(ids[0]) }
+        guard firstQueueWithoutCapacity(for: specs) == nil else { return .queueFull(ids[0]) }
         acceptAtomically(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
         meters.recordArrivals(specs, at: now)
         return .accepted(ids[0])
@@ -135,19 +137,19 @@ extension TaskOwner {
     ) -> KeyedRejection? {
         guard countWithinCapacity(specs) == specs.count, !ledgers[index].primary.isCongested else { return .full }
         // A task with a unique key may also bind that key, or a marker in its lane.
-        let unique = specs.compactMap { $0.unique == nil ? nil : $0.orderingKey.map(Uniqueness.holderKey) }
+        let unique = specs.compactMap { $0.unique == nil ? nil : $0.orderingKey.map(Uniqueness.uniqueHolderKey) }
         let bytes = ((keys ?? specs.compactMap(\.keyName)) + unique).reduce(0) {
-            $0 + KeyBindings.cost(of: PackedKeyName($1))
+            $0 + KeyBindings.estimatedBytes(of: PackedKeyName($1))
         }
-        func fits() -> Bool { ledgers[index].primary.state.keys.cost + bytes <= settings.maxKeyBytes }
-        guard bytes > 0, !fits() else { return nil }
+        func keysFitCapacity() -> Bool { ledgers[index].primary.state.keys.cost + bytes <= settings.maxKeyBytes }
+        guard bytes > 0, !keysFitCapacity() else { return nil }
         ledgers[index].primary.pruneKeys(at: now, upTo: max(specs.count, settings.tasksPerStep))
-        return fits() ? nil : .keysFull
+        return keysFitCapacity() ? nil : .keysFull
     }
 
     /// Returns the seconds after which a ledger may have capacity for another key: 1...`Limits.retryAfterSeconds`.
-    public func retryAfterKeys(of ledger: LedgerID, at now: Instant) -> Int {
-        let next = index(of: ledger).flatMap { ledgers[$0].primary.state.keys.nextPruneTime } ?? now
+    public func secondsUntilKeyCapacity(in ledger: LedgerID, at now: Instant) -> Int {
+        let next = ledgerIndex(of: ledger).flatMap { ledgers[$0].primary.state.keys.nextPruneTime } ?? now
         return Int(min(max((next - now).secondsValue.rounded(.up), 1), Double(Limits.retryAfterSeconds)))
     }
 }

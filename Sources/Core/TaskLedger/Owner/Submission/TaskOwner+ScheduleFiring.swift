@@ -48,7 +48,7 @@ extension TaskSpec {
     /// Returns the spec of the task for a firing, using this spec as the template.
     ///
     /// - Parameter delay: Milliseconds after which the task may start.
-    public func task(of firing: Firing, delay: UInt64) -> TaskSpec {
+    public func makeSpec(forFiring firing: Firing, delay: UInt64) -> TaskSpec {
         var spec = self
         spec.orderingKey = Self.scheduleOrderingKey(for: firing.schedule)
         spec.idempotency = Idempotency(
@@ -120,7 +120,7 @@ public enum FiringDecision: Hashable, Sendable {
 extension TaskOwner {
     /// Returns the time up to which the firings of a schedule version are decided, or nil if none is known.
     public func lastFiring(of schedule: String, version: UInt64, in ledger: LedgerID) -> Timestamp? {
-        index(of: ledger).flatMap { ledgers[$0].lastFiring(of: schedule, version: version) }
+        ledgerIndex(of: ledger).flatMap { ledgers[$0].lastFiring(of: schedule, version: version) }
     }
 
     /// Decides a firing according to the schedule's overlap policy.
@@ -133,7 +133,7 @@ extension TaskOwner {
         _ spec: TaskSpec, id: TaskID, overlap: OverlapPolicy, home ledger: LedgerID, request: UInt64, at now: Instant,
         timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) throws(KeyedRejection) -> FiringDecision {
-        guard let name = spec.keyName, let lane = spec.orderingKey, let index = index(of: ledger),
+        guard let name = spec.keyName, let lane = spec.orderingKey, let index = ledgerIndex(of: ledger),
             ledgers[index].shards.contains(name.shard)
         else { throw .notHome }
         guard !ledgers[index].shards.isFrozen(name.shard) else { throw .moving }
@@ -141,26 +141,26 @@ extension TaskOwner {
             ledgers[index].primary.whenCommitted(.accepted(request: request))
             return .decided(bound.body == .fired ? .fired(bound.task) : .skipped(bound.task))
         }
-        let unfinished = ledgers[index].primary.state.lane(of: lane)
+        let unfinished = ledgers[index].primary.state.taskIDs(withOrderingKey: lane)
         let decision = overlap.decision(isPreviousUnfinished: !unfinished.isEmpty)
         if let shortage = capacityRejection(for: decision == .skip ? [] : [spec], keys: [name], in: index, at: now) {
             throw shortage
         }
         if decision == .skip, let first = unfinished.first {
             let window = Duration.milliseconds(Int64(clamping: spec.idempotency?.window ?? 0))
-            record(
+            appendEvent(
                 .keysBound([KeyBinding(name: name, body: .skipped, task: first, expiresAt: now + window)]), in: index)
             ledgers[index].primary.whenCommitted(.accepted(request: request))
             return .decided(.skipped(first))
         }
-        guard countWithinQueueLimits([spec]) == 1 else { return .queueFull }
+        guard prefixLengthWithinQueueLimits(of: [spec]) == 1 else { return .queueFull }
         if decision == .cancelAndFire {
             for id in unfinished {
                 guard let record = ledgers[index].primary.state[id] else { continue }
                 _ = cancelOrStop(record, in: index, timestamp: timestamp, into: &effects)
             }
         }
-        record(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
+        appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
         meters.recordArrival(in: spec.queue, at: now)
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return .decided(.fired(id))
@@ -173,7 +173,7 @@ extension TaskOwner {
     /// - Parameter created: When the schedule was created. Older outcomes belong to a deleted schedule of the same
     ///   name.
     public func backupOutcomes(of schedule: String, created: Timestamp, in ledger: LedgerID) -> BackupOutcomes? {
-        index(of: ledger).flatMap { ledgers[$0].backupOutcomes(of: schedule, created: created) }
+        ledgerIndex(of: ledger).flatMap { ledgers[$0].backupOutcomes(of: schedule, created: created) }
     }
 
     /// Records the outcome of a schedule's backup task.
@@ -182,7 +182,7 @@ extension TaskOwner {
     public mutating func recordBackupOutcome(
         _ task: TaskRecord, of schedule: String, created: Timestamp, in ledger: LedgerID, at now: Instant
     ) -> Bool {
-        guard let index = index(of: ledger) else { return false }
+        guard let index = ledgerIndex(of: ledger) else { return false }
         return ledgers[index].recordBackupOutcome(task, of: schedule, created: created, at: now)
     }
 }

@@ -49,7 +49,7 @@ extension TaskOwner {
             let id = given?[position] ?? ids.next(for: ledgers[index].primary.id, microseconds: microseconds)
             accepted.append(id)
             guard !ledgers[index].primary.state.contains(id) else { continue }
-            record(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
+            appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
             meters.recordArrival(in: spec.queue, at: now)
         }
         ledgers[index].primary.whenCommitted(.accepted(request: request))
@@ -58,7 +58,7 @@ extension TaskOwner {
 
     private func checkCapacity(for specs: [TaskSpec], in index: Int) throws(OwnerRejection) {
         guard countWithinCapacity(specs) == specs.count, !ledgers[index].primary.isCongested else { throw .full }
-        if let full = firstFullQueue(specs) { throw .queueFull(full.queue, capacity: full.capacity) }
+        if let full = firstQueueWithoutCapacity(for: specs) { throw .queueFull(full.queue, capacity: full.capacity) }
     }
 
     /// Reserves capacity for a batch that is too large for one step and is submitted in parts. The caller must pass any
@@ -90,11 +90,11 @@ extension TaskOwner {
     }
 
     /// Returns the nodes that hold replicas of one of this node's ledgers, starting with this node.
-    public func holders(of ledger: LedgerID) -> [NodeName] {
-        guard let index = index(of: ledger) else { return [] }
+    public func replicaNodes(of ledger: LedgerID) -> [NodeName] {
+        guard let index = ledgerIndex(of: ledger) else { return [] }
         return [me.name] + ledgers[index].primary.backups.map(\.name)
     }
 
     /// Returns the nodes that hold replicas of this node's home ledger, or an empty array if it has none.
-    public func holders() -> [NodeName] { home.map { holders(of: $0) } ?? [] }
+    public func homeLedgerReplicaNodes() -> [NodeName] { home.map { replicaNodes(of: $0) } ?? [] }
 }

@@ -17,7 +17,7 @@ public enum ExternalCompletion: Hashable, Sendable {
 /// - A signal is such a task with a deduplication key. Its value binds the key for as long as the result is kept. The
 ///   key is bound before the value is written, so every value has its key.
 extension TaskOwner {
-    private func rejection(ofCompletionUnder token: FencingToken, for record: TaskRecord, in index: Int)
+    private func externalCompletionRejection(token: FencingToken, for record: TaskRecord, in index: Int)
         -> TaskChangeDecision?
     {
         guard record.spec.isExternalWait else { return .notExternallyCompletable }
@@ -35,15 +35,15 @@ extension TaskOwner {
         at now: Instant,
         _ timestamp: Timestamp
     ) -> TaskChangeDecision {
-        if let rejection = rejection(ofCompletionUnder: token, for: record, in: index) { return rejection }
+        if let rejection = externalCompletionRejection(token: token, for: record, in: index) { return rejection }
         let (id, end) = (record.id, ledgers[index].endTime(of: record, timestamp))
         switch completion {
         case .value(let result):
             guard !record.spec.storesValue || canStore(result, for: record, in: index) else { return .storageFull }
             ledgers[index].bindSignalKey(record, at: now)
-            self.record(.completed(id, token, result: result, by: me.name, at: end), in: index, then: .ended(id))
+            self.appendEvent(.completed(id, token, result: result, by: me.name, at: end), in: index, then: .ended(id))
         case .failure(let failure):
-            self.record(.failed(id, token, failure, by: nil, at: end), in: index, then: .ended(id))
+            self.appendEvent(.failed(id, token, failure, by: nil, at: end), in: index, then: .ended(id))
         }
         return .done
     }

@@ -20,7 +20,7 @@ struct SignalTracker: Sendable {
     fileprivate var nextSweep: Instant?
     fileprivate var cursor: TaskID?
 
-    mutating func track(blocked record: TaskRecord) {
+    mutating func trackBlockedTask(_ record: TaskRecord) {
         if !record.unresolvedSignals.isEmpty { unresolved.insertIfAbsent(record.id) }
         guard record.spec.isSignal else { return }
         open.insertIfAbsent(record.id)
@@ -49,7 +49,9 @@ extension TaskOwner {
             remaining -= names.count - 1
             let time = record.expires.map { UInt64(clamping: ($0 - now).milliseconds) }
             lookups.append(
-                SignalLookup(task: id, run: record.run, signals: names.map { .signal($0.name, awaitedFor: time) }))
+                SignalLookup(
+                    task: id, run: record.run, signals: names.map { .signalTaskSpec(named: $0.name, awaitedFor: time) })
+            )
         }
         signals.isResolving = !lookups.isEmpty
         return lookups
@@ -67,13 +69,13 @@ extension TaskOwner {
                 task.map { SignalParent(name: signal.unique?.key ?? "", task: $0) }
             }
             tasks = tasks.dropFirst(lookup.signals.count)
-            guard let (index, record) = ledgers.find(lookup.task, { $0 }), !record.unresolvedSignals.isEmpty else {
+            guard let (index, record) = ledgers.findTask(lookup.task, { $0 }), !record.unresolvedSignals.isEmpty else {
                 continue
             }
             if record.run == lookup.run, found.count == lookup.signals.count {
                 var change = Amendment()
                 change.signalParents = found
-                amend(record.id, change, in: index)
+                amendTask(record.id, change, in: index)
             }
             if let record = task(lookup.task), record.status == .blocked { trackBlockedTask(record, in: index) }
         }
@@ -100,9 +102,9 @@ extension TaskOwner {
             }
             signals.cursor = id
             let isWanted = signals.wanted.remove(id) != nil || parents.isAwaited(id)
-            if let (index, signal) = ledgers.find(id, { $0 }), !signal.status.isFinal {
+            if let (index, signal) = ledgers.findTask(id, { $0 }), !signal.status.isFinal {
                 if isWanted { continue }
-                terminate(signal, as: .expired, in: index, timestamp)
+                cancelOrExpire(signal, as: .expired, in: index, timestamp)
             }
             signals.open.remove(id)
         }

@@ -81,20 +81,20 @@ extension TaskOwner {
         at now: Instant, timestamp: Timestamp
     ) {
         guard !record.isCancelRequested else {
-            return interrupt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            return interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
         }
         if let reason = record.rejectionReason(for: suspension) {
             let failure = TaskFailure(type: "cannot_wait", message: reason, isRetryable: false)
             return failAttempt(record, lease, failure, by: executor, in: index, at: now, timestamp: timestamp)
         }
         let due = now + .milliseconds(Int64(suspension.delay ?? Limits.horizonMilliseconds))
-        self.record(.suspended(record.id, lease.token, suspension, due: due, at: timestamp), in: index)
+        self.appendEvent(.suspended(record.id, lease.token, suspension, due: due, at: timestamp), in: index)
     }
 
     /// Starts tracking the parents, signals and deadlines of a blocked task.
     mutating func trackBlockedTask(_ record: TaskRecord, in index: Int) {
-        parents.add(blocked: record)
-        signals.track(blocked: record)
+        parents.addBlockedTask(record)
+        signals.trackBlockedTask(record)
         if let end = record.waitDeadline { ledgers[index].setTimer(at: end, for: record.id) }
         if record.needsExpiryTime { ledgers[index].setTimer(at: record.enqueuedAt, for: record.id) }
     }
@@ -102,9 +102,9 @@ extension TaskOwner {
     /// Handles a blocked task's timer: records the task's expiry time, or releases the task if its wait has timed out.
     mutating func handleBlockedTaskTimer(_ record: TaskRecord, in index: Int, at now: Instant, timestamp: Timestamp) {
         if record.needsExpiryTime, let expiry = record.spec.expiry {
-            amend(record.id, Amendment(expiry: record.expiry(after: expiry, at: now)), in: index)
+            amendTask(record.id, Amendment(expiry: record.expiry(after: expiry, at: now)), in: index)
         } else if let end = record.waitDeadline, end <= now {
-            self.record(.released(record.id, at: timestamp), in: index)
+            self.appendEvent(.released(record.id, at: timestamp), in: index)
         }
     }
 }

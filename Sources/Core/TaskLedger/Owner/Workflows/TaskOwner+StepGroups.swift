@@ -54,7 +54,7 @@ extension TaskOwner {
             if let failure = failedGate ?? (join.onFailure == .run ? nil : group?.failure) {
                 endJoinStep(step, becauseOf: failure, join.onFailure, in: index, timestamp)
             } else if isComplete, gate == nil {
-                record(.released(step.id, at: timestamp), in: index)
+                appendEvent(.released(step.id, at: timestamp), in: index)
             }
         }
     }
@@ -63,13 +63,13 @@ extension TaskOwner {
         _ step: TaskRecord, becauseOf other: TaskID, _ policy: TaskDependencies.FailurePolicy, in index: Int,
         _ timestamp: Timestamp
     ) {
-        guard policy == .fail else { return terminate(step, as: .cancelled, in: index, timestamp) }
+        guard policy == .fail else { return cancelOrExpire(step, as: .cancelled, in: index, timestamp) }
         let at = ledgers[index].endTime(of: step, timestamp)
         let failure = TaskFailure(
             type: "dependency_failed", message: "task \(other) in the group that this step depends on did not complete",
             isRetryable: false)
         let token = FencingToken(run: step.run, term: Term(0), attempt: 0)
-        record(.failed(step.id, token, failure, by: nil, at: at), in: index, then: .ended(step.id))
+        appendEvent(.failed(step.id, token, failure, by: nil, at: at), in: index, then: .ended(step.id))
     }
 
     /// Cancels a batch of group steps that have no lease, and continues with the next batch after the commit.
@@ -83,7 +83,7 @@ extension TaskOwner {
                 return ledgers[index].primary.whenCommitted(.markDirty(root))
             }
             remaining -= 1
-            terminate(step, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(step, as: .cancelled, in: index, timestamp)
         }
     }
 
@@ -92,8 +92,8 @@ extension TaskOwner {
 
     /// Returns the ID of the group step with each ref. Returns nil if this node does not own the workflow, or has not
     /// finished the recovery scan.
-    public func groupedSteps(_ refs: [String], of root: TaskID) -> [TaskID?]? {
-        guard let index = index(of: root), !ledgers[index].recovery.isScanning else { return nil }
+    public func groupStepIDs(forRefs refs: [String], inWorkflow root: TaskID) -> [TaskID?]? {
+        guard let index = ledgerIndex(of: root), !ledgers[index].recovery.isScanning else { return nil }
         let groups = ledgers[index].workflows[root]?.groups ?? []
         return refs.map { ref in groups.lazy.compactMap { $0.stepID(forRef: ref) }.first }
     }
@@ -104,7 +104,7 @@ extension TaskOwner {
     /// - Returns: Nil if this node does not own the task, has not finished the recovery scan, or no longer retains the
     ///   workflow's steps.
     public func pagedParents(of id: TaskID, after cursor: TaskID?) -> ParentPage? {
-        guard let index = index(of: id), !ledgers[index].recovery.isScanning,
+        guard let index = ledgerIndex(of: id), !ledgers[index].recovery.isScanning,
             let task = ledgers[index].primary.state[id],
             let root = task.spec.workflow.flatMap({ ledgers[index].primary.state[$0.workflow] }),
             !root.status.isFinal || ledgers[index].isRetainedForRetry(root.id)

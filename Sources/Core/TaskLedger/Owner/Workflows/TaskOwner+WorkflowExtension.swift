@@ -32,7 +32,7 @@ extension TaskOwner {
         _ root: TaskID, _ specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false, request: UInt64, at now: Instant,
         timestamp: Timestamp
     ) -> ExtensionDecision {
-        guard let index = index(of: root), let record = ledgers[index].primary.state[root], record.spec.isWorkflow
+        guard let index = ledgerIndex(of: root), let record = ledgers[index].primary.state[root], record.spec.isWorkflow
         else {
             return .unknown
         }
@@ -42,12 +42,12 @@ extension TaskOwner {
         }
         // After a failover not all refs are known yet, and during a retry not all steps have been restarted.
         guard !ledgers[index].recovery.isScanning, !record.isRestartingSteps else { return .full }
-        let members = ledgers[index].members(of: record)
+        let members = ledgers[index].ungroupedTasks(ofWorkflow: record)
         let gate =
             isLastPart ? members.first { $0.spec.workflow?.ref == TaskSpec.gateRef && $0.status != .completed } : nil
         guard gate?.status.isFinal != true else { return .closed }
         if !specs.isEmpty {
-            if let rejection = rejection(toAdd: specs, to: record, members, in: index) { return rejection }
+            if let rejection = stepAdditionRejection(for: specs, to: record, members, in: index) { return rejection }
             let saga = members.compactMap(\.spec.saga).max { $0.rawValue < $1.rawValue }
             let acceptances = zip(ids, specs).map { id, spec in
                 var spec = spec
@@ -62,7 +62,7 @@ extension TaskOwner {
         if let gate {
             let token = FencingToken(run: gate.run, term: Term(0), attempt: 1)
             let end = ledgers[index].endTime(of: gate, timestamp)
-            self.record(
+            self.appendEvent(
                 .completed(gate.id, token, result: .inline(Array("null".utf8)), by: me.name, at: end), in: index,
                 then: .ended(gate.id))
         }
@@ -70,7 +70,9 @@ extension TaskOwner {
         return .done
     }
 
-    private func rejection(toAdd specs: [TaskSpec], to record: TaskRecord, _ members: [TaskRecord], in index: Int)
+    private func stepAdditionRejection(
+        for specs: [TaskSpec], to record: TaskRecord, _ members: [TaskRecord], in index: Int
+    )
         -> ExtensionDecision?
     {
         let root = record.id

@@ -31,11 +31,11 @@ public struct NewPayload: Hashable, Sendable {
 /// The workflow's outcome records its number of steps, and a retry requires that the ledger still has that many.
 /// Because a new owner repeats the scan of phase 2, a step that has failed again in the meantime gets another run.
 extension TaskOwner {
-    private func rejection(toRetryWorkflow root: TaskRecord, _ payloads: [NewPayload], in index: Int)
+    private func workflowRetryRejection(for root: TaskRecord, _ payloads: [NewPayload], in index: Int)
         -> TaskChangeDecision?
     {
         guard !ledgers[index].recovery.isScanning, !root.isRestartingSteps else { return .unsettled }
-        let members = ledgers[index].members(of: root)
+        let members = ledgers[index].ungroupedTasks(ofWorkflow: root)
         switch root.status {
         case .completed: return .completed
         case .expired: return .ended
@@ -64,7 +64,7 @@ extension TaskOwner {
 
     private func unsuccessfulStep(_ ref: String, of root: TaskID, _ members: [TaskRecord], in index: Int) -> TaskID? {
         let member = members.first { $0.spec.workflow?.isStep == true && $0.spec.workflow?.ref == ref }?.id
-        guard let id = member ?? groupedSteps([ref], of: root)?.first ?? nil,
+        guard let id = member ?? groupStepIDs(forRefs: [ref], inWorkflow: root)?.first ?? nil,
             let status = ledgers[index].primary.state.status(of: id), status.isFinal, status != .completed
         else { return nil }
         return id
@@ -73,25 +73,26 @@ extension TaskOwner {
     mutating func retryWorkflow(
         _ root: TaskRecord, with payloads: [NewPayload], in index: Int, at now: Instant, _ timestamp: Timestamp
     ) -> TaskChangeDecision {
-        if let rejection = rejection(toRetryWorkflow: root, payloads, in: index) { return rejection }
-        let members = ledgers[index].members(of: root)
+        if let rejection = workflowRetryRejection(for: root, payloads, in: index) { return rejection }
+        let members = ledgers[index].ungroupedTasks(ofWorkflow: root)
         for new in payloads {
             guard let id = unsuccessfulStep(new.ref, of: root.id, members, in: index) else { continue }
-            amend(id, Amendment(payload: .replaced(new.payload)), in: index)
+            amendTask(id, Amendment(payload: .replaced(new.payload)), in: index)
         }
-        ledgers[index].workflows.clearStored(root.id)
+        ledgers[index].workflows.clearOutcomeStored(root.id)
         dirtyWorkflows.insert(root.id)
         if root.status.isFinal {
             startNewRun(of: root, in: index, at: now, timestamp)
         } else {
-            record(.retried(root.id, run: root.run + 1, enqueuedAt: now, at: timestamp), in: index)
+            appendEvent(.retried(root.id, run: root.run + 1, enqueuedAt: now, at: timestamp), in: index)
         }
         return .done
     }
 
     /// Returns whether the task's workflow is restarting its steps, in which case the task's outcome may be obsolete.
     func isInRetryingWorkflow(_ record: TaskRecord) -> Bool {
-        record.spec.workflow.flatMap { part in ledgers.find(part.workflow) { $0.isRestartingSteps }?.value } ?? false
+        record.spec.workflow.flatMap { part in ledgers.findTask(part.workflow) { $0.isRestartingSteps }?.value }
+            ?? false
     }
 
     /// Restarts the next batch of steps, and returns whether all steps are handled. If not, the workflow is marked
@@ -104,7 +105,7 @@ extension TaskOwner {
             return false
         }
 
-        record(.released(root, at: timestamp), in: index)
+        appendEvent(.released(root, at: timestamp), in: index)
         parents.startRescan(at: now)
         return true
     }
@@ -158,7 +159,7 @@ extension TaskOwner {
                     $0.run > 1 && $0.spec.workflow?.workflow == task.spec.workflow?.workflow
                 } == true
         }
-        if !outdated.isEmpty { amend(task.id, Amendment(staleParents: outdated.map(\.0)), in: index) }
+        if !outdated.isEmpty { amendTask(task.id, Amendment(staleParents: outdated.map(\.0)), in: index) }
         startNewRun(of: task, timing: task.timingInWorkflow(at: now), in: index, at: now, timestamp)
     }
 }

@@ -73,9 +73,10 @@ extension TaskOwner {
     public mutating func advanceWorkflows(at now: Instant, timestamp: Timestamp, microseconds: UInt64) {
         for root in dirtyWorkflows.sorted() {
             // A workflow can be evaluated only after the recovery scan has found all of its tasks.
-            if let index = index(of: root), ledgers[index].recovery.isScanning { continue }
+            if let index = ledgerIndex(of: root), ledgers[index].recovery.isScanning { continue }
             dirtyWorkflows.remove(root)
-            guard let index = index(of: root), let record = ledgers[index].primary.state[root], !record.status.isFinal,
+            guard let index = ledgerIndex(of: root), let record = ledgers[index].primary.state[root],
+                !record.status.isFinal,
                 case .root(let plan) = record.spec.workflow?.role
             else { continue }
             if record.awaitsSteps, !record.isCancelRequested { continue }
@@ -91,6 +92,6 @@ extension TaskOwner {
     /// Returns a workflow's record, followed by its tasks with a sample of each group. Returns nil if this node does
     /// not own the workflow, or has not finished the recovery scan.
     public func workflowRecords(_ root: TaskID) -> [TaskRecord]? {
-        index(of: root).flatMap { ledgers[$0].workflowRecords(root) }
+        ledgerIndex(of: root).flatMap { ledgers[$0].workflowRecords(root) }
     }
 }

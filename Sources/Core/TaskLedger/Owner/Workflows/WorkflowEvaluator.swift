@@ -11,7 +11,7 @@ struct WorkflowEvaluator {
 
     func evaluate(on owner: inout TaskOwner) {
         guard let record = owner.ledgers[index].primary.state[root] else { return }
-        let members = owner.ledgers[index].members(of: record)
+        let members = owner.ledgers[index].ungroupedTasks(ofWorkflow: record)
         let steps = members.filter { $0.spec.workflow?.isStep == true }
         let ended = Set(members.filter { $0.status.isFinal && owner.isVisible($0) }.map(\.id))
         let hasEnded = { (record: TaskRecord) in ended.contains(record.id) }
@@ -21,12 +21,12 @@ struct WorkflowEvaluator {
             + owner.ledgers[index].groupFailures(of: root).filter { !isTolerated(inGroup: $0, steps) }
         var isStopping = record.failedBy != nil || record.isCancelRequested
         if !isStopping, plan.stopsOnFailure, let first = failed.min(by: { finishedEarlier($0, than: $1) }) {
-            owner.record(.workflowFailing(root, by: first.id, at: timestamp), in: index)
+            owner.appendEvent(.workflowFailing(root, by: first.id, at: timestamp), in: index)
             isStopping = true
         }
         if isStopping {
             for step in steps where !step.status.isFinal && step.lease == nil {
-                owner.terminate(step, as: .cancelled, in: index, timestamp)
+                owner.cancelOrExpire(step, as: .cancelled, in: index, timestamp)
             }
             owner.cancelGroupSteps(of: root, in: index, timestamp)
         } else {
@@ -130,7 +130,7 @@ struct WorkflowEvaluator {
             spec.join = TaskSpec.Join(group: nil, onFailure: .run)
         }
         let id = owner.ids.next(for: owner.ledgers[index].primary.id, microseconds: microseconds)
-        owner.record(
+        owner.appendEvent(
             .accepted(Acceptance(id: id, spec: spec, enqueuedAt: now, due: nil, expires: nil)), in: index)
     }
 
@@ -170,6 +170,6 @@ struct WorkflowEvaluator {
         // The retry of a failed callback reads the results of the steps.
         let keepsSteps = isRetryable || members.contains { $0.isDeadLetter && $0.spec.hasPagedParents }
         let steps = keepsSteps ? owner.ledgers[index].stepCount(of: record) : 0
-        owner.record(.workflowEnded(root, status, failure, at: at, steps: steps), in: index, then: .ended(root))
+        owner.appendEvent(.workflowEnded(root, status, failure, at: at, steps: steps), in: index, then: .ended(root))
     }
 }

@@ -28,9 +28,9 @@ struct WorkflowTable: Sendable {
     }
 
     /// Returns whether the registry has the outcome of the workflow's current run.
-    func isStored(_ root: TaskID) -> Bool { stored.contains(root) }
-    mutating func markStored(_ root: TaskID) { stored.insert(root) }
-    mutating func clearStored(_ root: TaskID) { stored.remove(root) }
+    func isOutcomeStored(_ root: TaskID) -> Bool { stored.contains(root) }
+    mutating func markOutcomeStored(_ root: TaskID) { stored.insert(root) }
+    mutating func clearOutcomeStored(_ root: TaskID) { stored.remove(root) }
 
     /// Removes and returns the progress of a workflow's retry, so that the caller mutates it without copy-on-write.
     mutating func takeRetry(of root: TaskID) -> WorkflowRetry? { indexes[root]?.retry.take() }

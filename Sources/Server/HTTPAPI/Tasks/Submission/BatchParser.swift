@@ -34,17 +34,17 @@ enum BatchParser {
         var parser = start
         var items: [Item] = []
         do {
-            guard try parser.peek() == .array else {
+            guard try parser.peekValueKind() == .array else {
                 throw Problem.invalid(
                     "", "the body must be a JSON array of tasks, or NDJSON with Content-Type: application/x-ndjson")
             }
             try parser.beginArray()
             var isFirst = true
-            while try parser.nextElement(isFirst: &isFirst) {
+            while try parser.advanceToNextElement(isFirst: &isFirst) {
                 try checkBatchSize(items)
                 items.append(.task(try parseTask(&parser, now, settings)))
             }
-            try parser.finish()
+            try parser.expectEndOfInput()
         } catch let error as JSONError {
             throw Problem.malformed(error)
         } catch let problem as Problem {
@@ -70,7 +70,7 @@ enum BatchParser {
             try checkBatchSize(items)
             do {
                 let outcome = try parseTask(&parser, now, settings)
-                try parser.finish()
+                try parser.expectEndOfInput()
                 items.append(.task(outcome))
             } catch {
                 items.append(.malformed(error))

@@ -34,7 +34,7 @@ extension SubmissionParser {
             try reader.parser.beginObject()
             var isFirst = true
             while let key = try reader.parser.nextKey(isFirst: &isFirst) {
-                guard let field = TaskField(key), !isPresent(field), try reader.parser.peek() != .null else {
+                guard let field = TaskField(key), !isPresent(field), try reader.parser.peekValueKind() != .null else {
                     try reader.parser.skipValue()
                     continue
                 }

@@ -9,7 +9,7 @@ extension SubmissionParser {
         try reader.parser.beginArray()
         var isFirst = true
         var position = 0
-        while try reader.parser.nextElement(isFirst: &isFirst) {
+        while try reader.parser.advanceToNextElement(isFirst: &isFirst) {
             let entry = "\(pointer)/\(position)"
             position += 1
             // Elements beyond the limit are skipped, so that an oversized array allocates no extra memory.
@@ -20,17 +20,17 @@ extension SubmissionParser {
                 }
                 continue
             }
-            guard try reader.parser.peek() != .null else {
+            guard try reader.parser.peekValueKind() != .null else {
                 try reader.parser.skipValue()
                 reader.reportError(entry, "must be a task ID, got null")
                 continue
             }
-            if try reader.parser.peek() == .object {
+            if try reader.parser.peekValueKind() == .object {
                 guard let name = try reader.readSignalDependency(entry) else { continue }
                 if spec.signals.contains(where: { $0.name == name }) {
                     reader.reportError(entry, "must not appear more than once")
                 } else {
-                    spec.depend(onSignal: name)
+                    spec.addDependency(onSignal: name)
                 }
                 continue
             }

@@ -15,7 +15,7 @@ extension FieldReader {
     /// Reads the `unique` field, which is either an object or just a key string.
     mutating func readUnique(_ pointer: String) throws(JSONError) -> UniqueFields? {
         var fields = UniqueFields()
-        if try parser.peek() == .string {
+        if try parser.peekValueKind() == .string {
             guard let key = try readBoundedString(pointer, upTo: Limits.keyBytes) else { return nil }
             fields.value.key = key
             return fields
@@ -50,7 +50,7 @@ extension FieldReader {
     }
 
     private mutating func readUntil(_ pointer: String) throws(JSONError) -> Uniqueness.Until {
-        guard try parser.peek() == .number else {
+        guard try parser.peekValueKind() == .number else {
             return try readKeyword(pointer, of: ["start", "end"]) == "end" ? .end : .start
         }
         return try readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false).map { .period($0) } ?? .start
@@ -101,7 +101,7 @@ extension SubmissionParser {
         var missing: String?
         let payload = spec.payload
         // The leading space keeps the result a string even if the key consists of a single placeholder.
-        let json = PayloadTemplate(JSONWriter.bytes(of: " " + key)).rendered(upTo: 8 * Limits.keyBytes) { path in
+        let json = PayloadTemplate(JSONWriter.encodedBytes(of: " " + key)).rendered(upTo: 8 * Limits.keyBytes) { path in
             let steps = path.split(separator: ".")
             let value = steps.first == "payload" ? JSONPullParser.value(at: steps.dropFirst(), in: payload) : nil
             if value == nil { missing = missing ?? path }
@@ -147,18 +147,20 @@ extension Schemas {
                             "With `keep`: deduplicate until the task starts (`start`), until it finishes (`end`), or for a number of seconds.",
                         "anyOf": [
                             stringEnum(["start", "end"]),
-                            seconds("The deduplication period in seconds.", upTo: Limits.horizonSeconds),
+                            secondsSchema(
+                                description: "The deduplication period in seconds.", upTo: Limits.horizonSeconds),
                         ],
                     ],
-                    "at_most": seconds(
-                        "With `replace`: the maximum number of seconds by which duplicates can postpone the task.",
+                    "at_most": secondsSchema(
+                        description:
+                            "With `replace`: the maximum number of seconds by which duplicates can postpone the task.",
                         upTo: Limits.horizonSeconds),
                     "size": [
                         "type": ["integer", "null"], "minimum": 2, "maximum": .integer(Int64(Limits.appendedPayloads)),
                         "description": "With `append`: start the task as soon as it has this many payloads.",
                     ],
-                    "align": seconds(
-                        "With `append`: collect payloads in tumbling windows of this many seconds.",
+                    "align": secondsSchema(
+                        description: "With `append`: collect payloads in tumbling windows of this many seconds.",
                         upTo: Limits.timeoutSeconds),
                 ],
             ],

@@ -84,7 +84,7 @@ struct SubmissionParser {
     }
 
     private mutating func parse() throws(JSONError) -> Outcome {
-        let kind = try reader.parser.peek()
+        let kind = try reader.parser.peekValueKind()
         guard kind == .object else {
             try reader.parser.skipValue()
             reader.reportError("", "must be an object with \"task_type\", got \(kind.name)")
@@ -116,7 +116,7 @@ struct SubmissionParser {
         }
         seenFields.append((field, key))
         if isScheduled, !field.isAllowed(in: .schedule) {
-            let kind = try reader.parser.peek()
+            let kind = try reader.parser.peekValueKind()
             try reader.parser.skipValue()
             if kind != .null {
                 reader.reportError(
@@ -175,7 +175,7 @@ struct SubmissionParser {
                 }
                 continue
             }
-            if try reader.parser.peek() == .null {
+            if try reader.parser.peekValueKind() == .null {
                 try reader.parser.skipValue()
                 reader.reportError(entry, "must be a string, got null")
                 continue

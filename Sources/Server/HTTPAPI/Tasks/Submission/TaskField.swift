@@ -85,13 +85,17 @@ extension Schemas {
                     "Maximum number of retries after the first attempt. The queue or the declared task type can set a different default.",
             ]
         case .retry: retry
-        case .timeout: seconds("Time limit for each attempt, in seconds. Defaults to 300.", upTo: Limits.timeoutSeconds)
-        case .delay: seconds("Seconds to wait before the task can start.", upTo: Limits.horizonSeconds)
+        case .timeout:
+            secondsSchema(
+                description: "Time limit for each attempt, in seconds. Defaults to 300.", upTo: Limits.timeoutSeconds)
+        case .delay:
+            secondsSchema(description: "Seconds to wait before the task can start.", upTo: Limits.horizonSeconds)
         case .runAt:
             described(nullable(time), "The earliest time at which the task can start. An alternative to `delay`.")
         case .expiresIn:
-            seconds(
-                "Seconds after which the task expires instead of starting another attempt, such as a retry or a resumed wait.",
+            secondsSchema(
+                description:
+                    "Seconds after which the task expires instead of starting another attempt, such as a retry or a resumed wait.",
                 upTo: Limits.horizonSeconds)
         case .expiresAt:
             described(
@@ -103,8 +107,9 @@ extension Schemas {
                 "With `at_least_once` (default), an interrupted task runs again. With `at_most_once`, a task that may have started is "
                     + "never retried automatically.")
         case .resultTTL:
-            seconds(
-                "Seconds to keep the task and its result after it finishes. Defaults to one day. Dead letters are kept longer.",
+            secondsSchema(
+                description:
+                    "Seconds to keep the task and its result after it finishes. Defaults to one day. Dead letters are kept longer.",
                 upTo: Limits.horizonSeconds)
         case .metadata:
             [
@@ -120,8 +125,9 @@ extension Schemas {
                 "Makes the submission safe to repeat. The same request with this "
                     + "key returns the original task; a different request is rejected.")
         case .idempotencyWindow:
-            seconds(
-                "Seconds to remember the idempotency key, counted from the task's earliest start time. Defaults to one day.",
+            secondsSchema(
+                description:
+                    "Seconds to remember the idempotency key, counted from the task's earliest start time. Defaults to one day.",
                 upTo: Limits.horizonSeconds)
         case .orderingKey:
             described(

@@ -120,7 +120,7 @@ extension API {
         do {
             var parser = JSONPullParser(body)
             outcome = try SubmissionParser.parse(&parser, now: clock(), key: key, settings: service.settings.lastSeen)
-            try parser.finish()
+            try parser.expectEndOfInput()
         } catch {
             throw Problem.malformed(error)
         }

@@ -49,9 +49,9 @@ struct CSVReader {
         var isPlain = true
         for byte in content where byte == 0 || byte > 0x7E { isPlain = false }
         if isPlain { return }
-        if content.contains(0) { throw recordError("contains a NUL character; save the file as UTF-8") }
+        if content.contains(0) { throw invalidRecordError("contains a NUL character; save the file as UTF-8") }
         guard String(validating: content, as: UTF8.self) != nil else {
-            throw recordError(
+            throw invalidRecordError(
                 """
                 is not valid UTF-8; save the file as UTF-8, or set "encoding": "windows-1252" if it uses that \
                 encoding
@@ -59,12 +59,14 @@ struct CSVReader {
         }
     }
 
-    func text(_ field: Int) throws(HandlerError) -> String {
-        guard let text = String(validating: self[field], as: UTF8.self) else { throw recordError("is not valid UTF-8") }
+    func fieldText(at field: Int) throws(HandlerError) -> String {
+        guard let text = String(validating: self[field], as: UTF8.self) else {
+            throw invalidRecordError("is not valid UTF-8")
+        }
         return text
     }
 
-    func recordError(_ what: String) -> HandlerError {
+    func invalidRecordError(_ what: String) -> HandlerError {
         .invalidPayload("\(location): the record on line \(recordStartLine) \(what)")
     }
 
@@ -72,7 +74,7 @@ struct CSVReader {
 
     private mutating func peek() throws(HandlerError) -> UInt8? {
         while position == chunk.count {
-            guard let next = try input.next() else { return nil }
+            guard let next = try input.nextUTF8Chunk() else { return nil }
             (chunk, position) = (next, 0)
         }
         return chunk[position]
@@ -94,7 +96,7 @@ struct CSVReader {
     }
 
     /// Advances to the next record. Returns false at the end of the input.
-    mutating func next() throws(HandlerError) -> Bool {
+    mutating func advanceToNextRecord() throws(HandlerError) -> Bool {
         content.removeAll(keepingCapacity: true)
         ends.removeAll(keepingCapacity: true)
         while Self.isLineEnd(try peek()) { try skipLineEnd() }
@@ -104,7 +106,7 @@ struct CSVReader {
             if try peek() == UInt8(ascii: "\"") { try readQuotedField() } else { try readUnquotedField() }
             ends.append(content.count)
             guard ends.count <= HandlerLimits.dataColumns else {
-                throw recordError("has more than \(HandlerLimits.dataColumns) fields")
+                throw invalidRecordError("has more than \(HandlerLimits.dataColumns) fields")
             }
             guard try peek() == delimiter else { break }
             position += 1
@@ -114,7 +116,7 @@ struct CSVReader {
     }
 
     /// Appends bytes to the current field, up to the first byte for which `ends` returns true or the end of the chunk.
-    private mutating func appendRun(until ends: (UInt8) -> Bool) throws(HandlerError) {
+    private mutating func appendFieldBytes(until ends: (UInt8) -> Bool) throws(HandlerError) {
         let first = position
         position = chunk.withUnsafeBufferPointer { chunk in
             var position = first
@@ -134,7 +136,7 @@ struct CSVReader {
     private mutating func readUnquotedField() throws(HandlerError) {
         let delimiter = delimiter
         while let byte = try peek(), byte != delimiter, !Self.isLineEnd(byte) {
-            try appendRun { $0 == delimiter || $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }
+            try appendFieldBytes { $0 == delimiter || $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }
         }
     }
 
@@ -142,9 +144,9 @@ struct CSVReader {
         position += 1
         let first = content.count
         while true {
-            guard let byte = try peek() else { throw recordError("has an unclosed quote") }
+            guard let byte = try peek() else { throw invalidRecordError("has an unclosed quote") }
             guard byte == UInt8(ascii: "\"") else {
-                try appendRun { $0 == UInt8(ascii: "\"") }
+                try appendFieldBytes { $0 == UInt8(ascii: "\"") }
                 continue
             }
             position += 1
@@ -160,7 +162,8 @@ struct CSVReader {
         }
         let next = try peek()
         guard next == nil || next == delimiter || Self.isLineEnd(next) else {
-            throw recordError("has characters after a closing quote; escape a quote inside a field by doubling it")
+            throw invalidRecordError(
+                "has characters after a closing quote; escape a quote inside a field by doubling it")
         }
     }
 }
@@ -176,7 +179,7 @@ extension CSVReader {
         var head = reader
         _ = try head.peek()
         var bytes = head.chunk[head.position...]
-        while bytes.count < HandlerLimits.dialectBytes, let next = try head.input.next() { bytes += next }
+        while bytes.count < HandlerLimits.dialectBytes, let next = try head.input.nextUTF8Chunk() { bytes += next }
         if bytes.starts(with: "sep=".utf8), bytes.count >= 6, isLineEnd(bytes[bytes.startIndex + 5]) {
             let declared = bytes[bytes.startIndex + 4]
             try reader.skipLine()

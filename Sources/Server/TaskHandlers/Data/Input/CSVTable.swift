@@ -46,18 +46,18 @@ struct CSVTable: RowSource {
             try TextInput(content, format.encoding, at: location), delimiter: format.delimiter,
             skipping: format.skippedLines, at: location)
         var names = format.names
-        if format.hasHeader, try reader.next() {
+        if format.hasHeader, try reader.advanceToNextRecord() {
             try reader.validateEncoding()
             if names.isEmpty {
                 names = try (0..<reader.fieldCount).map {
-                    ColumnTyping.trimmed(try reader.text($0), of: ColumnTyping.blanks.union(["\n", "\r\n"]))
+                    ColumnTyping.trimmed(try reader.fieldText(at: $0), of: ColumnTyping.blanks.union(["\n", "\r\n"]))
                 }
             }
         }
         start = reader
         if names.isEmpty {
             var first = reader
-            if try first.next() { names = (1...first.fieldCount).map { "column\($0)" } }
+            if try first.advanceToNextRecord() { names = (1...first.fieldCount).map { "column\($0)" } }
         }
         guard !names.isEmpty else { throw HandlerError.invalidPayload("\(location) has no header and no rows") }
         try Column.checkNames(
@@ -68,7 +68,8 @@ struct CSVTable: RowSource {
                 """)
 
         let rowLimit = footerRows == 0 ? .max : try Self.recordCount(reader, flag) - footerRows
-        var (tallies, rowCount, totalRows) = try Self.scan(reader, names, format, typing, wanted, rowLimit, flag)
+        var (tallies, rowCount, totalRows) = try Self.validateAndTallyRecords(
+            reader, names, format, typing, wanted, rowLimit, flag)
         let unnamed = tallies.indices.filter { tallies[$0].name.isEmpty && !tallies[$0].isEmpty }
         if unnamed.count > 1, let example = tallies[unnamed[0]].first {
             throw HandlerError.invalidPayload(
@@ -77,8 +78,8 @@ struct CSVTable: RowSource {
         }
         for index in unnamed { tallies[index].name = "column\(index + 1)" }
         fields = tallies.indices.filter { !tallies[$0].name.isEmpty }
-        columns = try typing.columns(of: fields.map { tallies[$0] }) {
-            try Self.scan(reader, names, format, typing, nil, rowLimit, flag).tallies
+        columns = try typing.inferColumns(of: fields.map { tallies[$0] }) {
+            try Self.validateAndTallyRecords(reader, names, format, typing, nil, rowLimit, flag).tallies
         }
         self.rowCount = rowCount
         self.totalRows = totalRows
@@ -90,7 +91,7 @@ struct CSVTable: RowSource {
     /// Counts the non-blank records from `start` on.
     private static func recordCount(_ start: CSVReader, _ flag: CancellationFlag) throws -> Int {
         var (reader, count) = (start, 0)
-        while try reader.next() {
+        while try reader.advanceToNextRecord() {
             if !reader.isBlank { count += 1 }
             if count % 1024 == 0 { try flag.throwIfCancelled() }
         }
@@ -98,7 +99,7 @@ struct CSVTable: RowSource {
     }
 
     /// Validates and tallies up to `rowLimit` records from `start` on.
-    private static func scan(
+    private static func validateAndTallyRecords(
         _ start: CSVReader, _ names: [String], _ format: Format, _ typing: ColumnTyping, _ wanted: Set<String>?,
         _ rowLimit: Int, _ flag: CancellationFlag
     ) throws -> (tallies: [ColumnTally], rowCount: Int, totalRows: TotalRows) {
@@ -106,7 +107,7 @@ struct CSVTable: RowSource {
         var tallies = names.map { typing.makeTally(for: $0, wanted: wanted) }
         var totalRows = TotalRows()
         var rowCount = 0
-        while rowCount < rowLimit, try reader.next() {
+        while rowCount < rowLimit, try reader.advanceToNextRecord() {
             if reader.isBlank { continue }
             try validateFieldCount(reader, names, format)
             try reader.validateEncoding()
@@ -114,7 +115,7 @@ struct CSVTable: RowSource {
             for index in tallies.indices where tallies[index].isWanted && index < reader.fieldCount {
                 if let field = typing.nonMissingValue(reader[index]) { tallies[index].add(field, row: rowCount) }
             }
-            totalRows.inspect(row: rowCount, fieldCount: reader.fieldCount) { reader[$0] }
+            totalRows.recordIfTotalRow(row: rowCount, fieldCount: reader.fieldCount) { reader[$0] }
             if rowCount % 1024 == 0 { try flag.throwIfCancelled() }
         }
         return (tallies, rowCount, totalRows)
@@ -127,7 +128,7 @@ struct CSVTable: RowSource {
         guard isShort ? !format.allowsShortRows : !reader.isBlank(from: names.count) else { return }
         let hint = isShort ? ", \"fill\": true to allow short rows" : ""
         let fields = reader.fieldCount == 1 ? "1 field" : "\(reader.fieldCount) fields"
-        throw reader.recordError(
+        throw reader.invalidRecordError(
             "has \(fields), expected \(names.count); set \"skip_lines\" if a title precedes the header\(hint), "
                 + "or \"skip_footer\" if notes follow the table"
         )
@@ -137,7 +138,7 @@ struct CSVTable: RowSource {
         var reader = start
         var row = wanted.map { _ in Cell.null }
         var number = 0
-        while number < rowCount, try reader.next() {
+        while number < rowCount, try reader.advanceToNextRecord() {
             if reader.isBlank { continue }
             number += 1
             for (location, column) in wanted.enumerated() {
@@ -158,9 +159,10 @@ struct CSVTable: RowSource {
         let column = columns[index]
         guard let field = typing.nonMissingValue(reader[fields[index]]) else { return .null }
         if let type = typing.types[column.name] {
-            return try typing.convert(try reader.text(fields[index]), to: type, in: column, row: row, at: location)
+            return try typing.convert(
+                try reader.fieldText(at: fields[index]), to: type, in: column, row: row, at: location)
         }
-        guard column.kind != .text else { return .text(ColumnTyping.trimmed(try reader.text(fields[index]))) }
+        guard column.kind != .text else { return .text(ColumnTyping.trimmed(try reader.fieldText(at: fields[index]))) }
         guard let cell = Cell(number: field) else { throw inputChangedError }
         return cell
     }

@@ -61,7 +61,7 @@ enum DelimiterDetector {
         var counts: [Record] = []
         do {
             var reader = CSVReader(try TextInput(.bytes(head), .utf8, at: ""), delimiter: delimiter, at: "")
-            while counts.count <= HandlerLimits.dialectRecords, try reader.next() {
+            while counts.count <= HandlerLimits.dialectRecords, try reader.advanceToNextRecord() {
                 if reader.isBlank { continue }
                 counts.append(Record(reader))
             }

@@ -62,18 +62,22 @@ enum JSONTable {
     ///
     /// - Parameter wanted: The names of the columns that the query uses, or nil for all. Other columns are not
     ///   converted.
-    static func table(
+    static func makeTable(
         of rows: ArraySlice<OrderedJSON>, _ typing: ColumnTyping, wanted: Set<String>?, _ flag: CancellationFlag
     ) throws -> Table {
         var (names, cells) = try transposed(rows, flag)
         var totalRows = TotalRows()
         for row in 0..<rows.count {
-            totalRows.inspect(row: row + 1, fieldCount: cells.count) { Array(cells[$0][row].spelling.utf8)[...] }
+            totalRows.recordIfTotalRow(row: row + 1, fieldCount: cells.count) {
+                Array(cells[$0][row].spelling.utf8)[...]
+            }
         }
-        func tallies(_ wanted: Set<String>?) throws -> [ColumnTally] {
-            try zip(names, cells).map { try tally($1, into: typing.makeTally(for: $0, wanted: wanted), typing, flag) }
+        func columnTallies(_ wanted: Set<String>?) throws -> [ColumnTally] {
+            try zip(names, cells).map {
+                try tallyCells($1, into: typing.makeTally(for: $0, wanted: wanted), typing, flag)
+            }
         }
-        var columns = try typing.columns(of: try tallies(wanted)) { try tallies(nil) }
+        var columns = try typing.inferColumns(of: try columnTallies(wanted)) { try columnTallies(nil) }
         for index in columns.indices where wanted?.contains(names[index]) ?? true {
             try convert(&cells[index], of: columns[index], typing, flag)
             if typing.types[names[index]] == nil {
@@ -85,7 +89,7 @@ enum JSONTable {
 
     /// Returns whether a cell is interpreted by its spelling. A JSON number is unambiguous, unless its column has
     /// another declared type.
-    private static func isParsed(_ cell: Cell, as type: ColumnType?) -> Bool {
+    private static func shouldParseCellText(_ cell: Cell, as type: ColumnType?) -> Bool {
         switch cell {
         case .null: false
         case .text: true
@@ -94,12 +98,12 @@ enum JSONTable {
         }
     }
 
-    private static func tally(
+    private static func tallyCells(
         _ cells: [Cell], into empty: ColumnTally, _ typing: ColumnTyping, _ flag: CancellationFlag
     ) throws -> ColumnTally {
         guard empty.isWanted else { return empty }
         var tally = empty
-        for (row, cell) in cells.enumerated() where isParsed(cell, as: tally.type) {
+        for (row, cell) in cells.enumerated() where shouldParseCellText(cell, as: tally.type) {
             if let field = typing.nonMissingValue(Array(cell.spelling.utf8)[...]) { tally.add(field, row: row + 1) }
             if row % 1024 == 0 { try flag.throwIfCancelled() }
         }
@@ -117,7 +121,7 @@ enum JSONTable {
             let trimmed = ColumnTyping.trimmed(text)
             if typing.missing.contains(trimmed) || trimmed.isEmpty && type != nil && type != .text {
                 cells[row] = .null
-            } else if let type, isParsed(cells[row], as: type) {
+            } else if let type, shouldParseCellText(cells[row], as: type) {
                 cells[row] = try typing.convert(text, to: type, in: column, row: row + 1, at: location)
             }
             if row % 1024 == 0 { try flag.throwIfCancelled() }

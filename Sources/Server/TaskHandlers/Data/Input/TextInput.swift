@@ -52,7 +52,7 @@ struct TextInput: Sendable {
     }
 
     /// Returns the next chunk as UTF-8, or nil at the end. UTF-8 input is not validated.
-    mutating func next() throws(HandlerError) -> [UInt8]? {
+    mutating func nextUTF8Chunk() throws(HandlerError) -> [UInt8]? {
         var chunk = try read(HandlerLimits.inputChunkBytes)
         guard !chunk.isEmpty else { return nil }
         offset += chunk.count
@@ -90,7 +90,7 @@ struct TextInput: Sendable {
     /// Reads all remaining text. Throws if it exceeds `limit` bytes.
     mutating func readAll(upTo limit: Int) throws(HandlerError) -> [UInt8] {
         var bytes: [UInt8] = []
-        while let chunk = try next() {
+        while let chunk = try nextUTF8Chunk() {
             bytes += chunk
             guard bytes.count <= limit else {
                 throw HandlerError(

@@ -17,7 +17,7 @@ enum CalendarNames {
         })
 
     /// Returns the number (1 to 12) of the month that the lowercase `word` names, or nil if it names none.
-    static func month(_ word: String) -> Int? {
+    static func monthNumber(named word: String) -> Int? {
         guard word.count >= 3 else { return nil }
         for length in stride(from: min(word.count, 8), through: 3, by: -1) {
             if let month = months[String(word.prefix(length))] { return month }

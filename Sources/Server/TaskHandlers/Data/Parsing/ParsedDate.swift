@@ -77,7 +77,7 @@ struct ParsedDate: Sendable {
     }
 
     private mutating func parseDate(_ parts: [TokenizedText.Part], _ order: ValueFormat) -> Bool {
-        let months = parts.map { $0.word.isEmpty ? nil : CalendarNames.month($0.word) }
+        let months = parts.map { $0.word.isEmpty ? nil : CalendarNames.monthNumber(named: $0.word) }
         switch parts.count {
         case 3:
             if let name = months.firstIndex(where: { $0 != nil }) {
@@ -189,20 +189,21 @@ struct ParsedDate: Sendable {
 
     /// The date in ISO 8601 format, such as `2024-02-01` or `2024-02-01T13:05:00`.
     var text: String {
-        func padded(_ number: Int, _ width: Int = 2) -> String {
+        func zeroPadded(_ number: Int, width: Int = 2) -> String {
             let digits = String(number)
             return String(repeating: "0", count: max(0, width - digits.count)) + digits
         }
-        var text = precision == .dayOfYear ? "--" : padded(year, 4) + "-"
+        var text = precision == .dayOfYear ? "--" : zeroPadded(year, width: 4) + "-"
         switch precision {
-        case .month: return text + padded(month)
-        case .part(let name): return text + name + (name == "W" ? padded(month) : "\(month)")
-        case .day, .dayOfYear: text += padded(month) + "-" + padded(day)
+        case .month: return text + zeroPadded(month)
+        case .part(let name): return text + name + (name == "W" ? zeroPadded(month) : "\(month)")
+        case .day, .dayOfYear: text += zeroPadded(month) + "-" + zeroPadded(day)
         }
         if let clock = time?.timeOfDay { text += "T" + clock }
         guard let offset else { return text }
         let minutes = abs(offset) / 60
-        return text + (offset == 0 ? "Z" : "\(offset < 0 ? "-" : "+")\(padded(minutes / 60)):\(padded(minutes % 60))")
+        return text
+            + (offset == 0 ? "Z" : "\(offset < 0 ? "-" : "+")\(zeroPadded(minutes / 60)):\(zeroPadded(minutes % 60))")
     }
 
     var parsedValue: ParsedValue? {
@@ -216,7 +217,7 @@ struct ParsedDate: Sendable {
             let (years, months) = month > 2 ? (year, month - 3) : (year - 1, month + 9)
             let days = years * 365 + years / 4 - years / 100 + years / 400 + (months * 153 + 2) / 5 + day
             let seconds = days * 86_400 + (time?.seconds ?? 0) - (offset ?? 0)
-            value = ParsedTime.value(seconds: seconds, fraction: time?.fraction ?? "")
+            value = ParsedTime.exactSecondsCell(seconds: seconds, fraction: time?.fraction ?? "")
             unit = precision == .dayOfYear ? .other("days of a year") : offset == nil ? Self.days : .other("instants")
         }
         return value.map { ParsedValue(value: $0, unit: unit, hasAmbiguousCentury: hasAmbiguousCentury) }

@@ -21,7 +21,7 @@ struct ParsedTime: Sendable {
             if part.separator == UInt8(ascii: ":"), numbers.count < 3 {
                 guard part.digits.count <= 2, number < 60 || number == 60 && numbers.count == 2 else { return nil }
                 numbers.append(number)
-            } else if Self.isFraction(part, numbers.count), fraction.isEmpty {
+            } else if Self.isFractionalSecond(part, numbers.count), fraction.isEmpty {
                 fraction = String(decoding: part.digits, as: UTF8.self)
             } else {
                 return nil
@@ -42,7 +42,7 @@ struct ParsedTime: Sendable {
     }
 
     /// Returns whether a token is the fraction of a second, as in `30.5`, `30,5` or `30:989`.
-    private static func isFraction(_ part: TokenizedText.Part, _ count: Int) -> Bool {
+    private static func isFractionalSecond(_ part: TokenizedText.Part, _ count: Int) -> Bool {
         switch part.separator {
         case UInt8(ascii: "."), UInt8(ascii: ","): count > 1
         case UInt8(ascii: ":"): count == 3 && part.digits.count == 3
@@ -50,24 +50,25 @@ struct ParsedTime: Sendable {
         }
     }
 
-    private func padded(_ number: Int) -> String { number < 10 ? "0\(number)" : "\(number)" }
+    private func zeroPadded(_ number: Int) -> String { number < 10 ? "0\(number)" : "\(number)" }
 
     /// The time formatted as `13:05:00`. Nil if it is 24 hours or more.
     var timeOfDay: String? {
         guard numbers[0] < 24 else { return nil }
-        return (numbers + [0]).prefix(3).map(padded).joined(separator: ":") + (fraction.isEmpty ? "" : "." + fraction)
+        return (numbers + [0]).prefix(3).map(zeroPadded).joined(separator: ":")
+            + (fraction.isEmpty ? "" : "." + fraction)
     }
 
     var seconds: Int { zip(numbers, [3600, 60, 1]).reduce(0) { $0 + $1.0 * $1.1 } }
 
     /// Combines whole seconds and fraction digits into an exact number.
-    static func value(seconds: Int, fraction: String) -> Cell? {
+    static func exactSecondsCell(seconds: Int, fraction: String) -> Cell? {
         fraction.allSatisfy { $0 == "0" }
             ? .integer(Int64(seconds)) : Cell(number: Array("\(seconds).\(fraction)".utf8)[...])
     }
 
     var parsedValue: ParsedValue? {
         let unit = hasMeridiem || numbers.count == 3 ? .other("seconds") : Self.twoPartUnit
-        return Self.value(seconds: seconds, fraction: fraction).map { ParsedValue(value: $0, unit: unit) }
+        return Self.exactSecondsCell(seconds: seconds, fraction: fraction).map { ParsedValue(value: $0, unit: unit) }
     }
 }

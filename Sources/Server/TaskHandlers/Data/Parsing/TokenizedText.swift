@@ -62,11 +62,11 @@ struct TokenizedText: Sendable {
             let kind = isDigit(bytes[position]) ? isDigit : isLetter
             let run = bytes[position...].prefix(while: kind)
             position += run.count
-            append(run, after: separator, to: &parts)
+            appendToken(run, after: separator, to: &parts)
         }
     }
 
-    private static func append(_ run: ArraySlice<UInt8>, after separator: UInt8, to parts: inout [Part]) {
+    private static func appendToken(_ run: ArraySlice<UInt8>, after separator: UInt8, to parts: inout [Part]) {
         let isNumber = run.first.map(isDigit) == true
         let word = isNumber ? "" : String(decoding: run, as: UTF8.self).lowercased()
         if let last = parts.last {

@@ -31,7 +31,7 @@ struct Aggregate: Sendable {
     init(_ value: OrderedJSON, at location: String) throws(HandlerError) {
         let fields = try Fields(value, at: location, known: ["op", "column", "as", "ddof"])
         self.location = location
-        operation = try fields.required("op", try fields.choice("op", Operation.self))
+        operation = try fields.requireValue("op", try fields.enumValue("op", Operation.self))
         column = try fields.string("column")
         guard operation == .count || column != nil else { throw fields.fieldError("column", "is required") }
         name = try fields.string("as") ?? [operation.rawValue, column].compactMap(\.self).joined(separator: "_")

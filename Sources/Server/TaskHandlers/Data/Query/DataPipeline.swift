@@ -39,7 +39,8 @@ struct DataPipeline {
             rows = try JSONTable.rows(in: documents, recordPath: recordPath)
         case .rows(let given): rows = given
         }
-        return try JSONTable.table(of: rows.dropLast(query.footerRows), query.typing, wanted: query.usedColumns, flag)
+        return try JSONTable.makeTable(
+            of: rows.dropLast(query.footerRows), query.typing, wanted: query.usedColumns, flag)
     }
 
     private func openContent(_ content: DataQuery.Content) throws -> TextInput.Content {
@@ -71,7 +72,7 @@ struct DataPipeline {
         var filters: [(Filter, Int)] = []
         for filter in query.filters {
             let (column, place) = try layout.selectColumn(named: filter.column, filter.location)
-            filters.append((try filter.bound(to: column), place))
+            filters.append((try filter.withOperandConverted(for: column), place))
         }
         return filters
     }
@@ -129,7 +130,7 @@ struct DataPipeline {
             warnings.warnAboutTotal(
                 row: lastRow, of: lastRow, because: "its \"\(column.name)\" value is the sum of the rows above")
         }
-        return try groups.table()
+        return try groups.makeResultTable()
     }
 
     private func collectRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {

@@ -55,7 +55,7 @@ struct DataQuery: Sendable {
             known: ["input", "filter", "group_by", "aggregate", "sort", "limit", "select"])
         let clauses = HandlerLimits.dataClauses
         let input = try Fields(
-            try fields.required("input", fields.value("input")), at: "payload.input",
+            try fields.requireValue("input", fields.value("input")), at: "payload.input",
             known: Self.commonOptions + Self.csvOptions + ["encoding", "record_path"])
         source = try Self.parseSource(input)
         typing = try Self.parseTyping(input)
@@ -79,7 +79,7 @@ struct DataQuery: Sendable {
             let key = try Fields(value, at: "payload.sort[\(index)]", known: ["column", "descending"])
             sort.append(
                 SortKey(
-                    column: try key.required("column", try key.string("column")),
+                    column: try key.requireValue("column", try key.string("column")),
                     isDescending: try key.boolean("descending") ?? false))
         }
         limit = try fields.integer("limit", in: 0...HandlerLimits.dataRows)
@@ -93,7 +93,7 @@ struct DataQuery: Sendable {
     }
 
     private static func parseSource(_ fields: Fields) throws(HandlerError) -> Source {
-        let format = try fields.choice("format", InputFormat.self)
+        let format = try fields.enumValue("format", InputFormat.self)
         let given = ["text", "file", "file_id", "rows"].filter { fields.value($0) != nil }
         guard given.count == 1 else {
             throw .invalidPayload(
@@ -114,11 +114,11 @@ struct DataQuery: Sendable {
             } else if let id = try fields.fileID() {
                 .stored(id)
             } else {
-                .file(try fields.required("file", try fields.string("file")))
+                .file(try fields.requireValue("file", try fields.string("file")))
             }
-        let encoding = try fields.choice("encoding", TextInput.Encoding.self)
+        let encoding = try fields.enumValue("encoding", TextInput.Encoding.self)
         if case .text = content, encoding != nil { throw fields.fieldError("encoding", "applies only to files") }
-        switch try fields.required("format", format) {
+        switch try fields.requireValue("format", format) {
         case .csv:
             try rejectOptions(["record_path"], fields, onlyFor: "format \"json\"")
             return .csv(try parseCSVFormat(fields, encoding), content)
@@ -167,7 +167,7 @@ struct DataQuery: Sendable {
             }
             typing.conventions.decimal = valueFormat
         }
-        typing.conventions.dates = try fields.choice("dates", DateOrder.self)?.format
+        typing.conventions.dates = try fields.enumValue("dates", DateOrder.self)?.format
         typing.conventions.firstYear = try fields.integer("first_year", in: 1...9000)
         typing.missing = Set(try fields.strings("missing", upTo: HandlerLimits.dataClauses))
         if let value = fields.value("types") {
@@ -175,7 +175,7 @@ struct DataQuery: Sendable {
                 throw fields.fieldError("types", "is \(value.kind), expected an object such as {\"code\": \"text\"}")
             }
             let types = try Fields(value, at: "payload.input.types", known: members.map(\.name))
-            for member in members { typing.types[member.name] = try types.choice(member.name, ColumnType.self) }
+            for member in members { typing.types[member.name] = try types.enumValue(member.name, ColumnType.self) }
         }
         return typing
     }

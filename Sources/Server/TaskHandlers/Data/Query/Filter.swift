@@ -34,8 +34,8 @@ struct Filter: Sendable {
         // `null` is a valid operand here, although `Fields` treats it as absent.
         let fields = try Fields(value, at: location, known: ["column", "op", "value"])
         self.location = location
-        column = try fields.required("column", try fields.string("column"))
-        operation = try fields.required("op", try fields.choice("op", Operation.self))
+        column = try fields.requireValue("column", try fields.string("column"))
+        operation = try fields.requireValue("op", try fields.enumValue("op", Operation.self))
         guard case .object(let members) = value, members.contains(where: { $0.name == "value" }) else {
             throw fields.fieldError("value", "is required")
         }
@@ -76,7 +76,7 @@ struct Filter: Sendable {
 
     /// Returns this filter with its operand converted for `column`. Throws if the operand cannot be compared with the
     /// column's values.
-    func bound(to column: Column) throws(HandlerError) -> Filter {
+    func withOperandConverted(for column: Column) throws(HandlerError) -> Filter {
         if isOrdered {
             try column.requireUnambiguousOrder(location)
             if let collation = column.collation {

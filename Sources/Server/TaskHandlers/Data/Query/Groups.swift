@@ -46,7 +46,7 @@ struct Groups {
         var number = indexByKey[key] ?? firstKeys.count
         if number == firstKeys.count {
             guard number < HandlerLimits.dataGroups, accumulators.count < HandlerLimits.dataCells else {
-                throw Self.tooLarge("payload.group_by produces more than \(number) groups")
+                throw Self.tooLargeError("payload.group_by produces more than \(number) groups")
             }
             addGroup()
         } else {
@@ -68,19 +68,19 @@ struct Groups {
             if case .median = query.aggregates[offset].operation {
                 medianValueCount += 1
                 guard medianValueCount <= HandlerLimits.dataCells else {
-                    throw Self.tooLarge(
+                    throw Self.tooLargeError(
                         "median is limited to \(HandlerLimits.dataCells) values, because it keeps them all in memory")
                 }
             }
         }
     }
 
-    private static func tooLarge(_ message: String) -> HandlerError {
+    private static func tooLargeError(_ message: String) -> HandlerError {
         HandlerError(type: "too_large", message: message, isRetryable: false)
     }
 
     /// Returns a table with one row per group: the key columns, followed by the aggregates.
-    func table() throws(HandlerError) -> Table {
+    func makeResultTable() throws(HandlerError) -> Table {
         var columns = keys.map(\.column)
         var cells = keys.indices.map { key in firstKeys.map { $0[key] } }
         for (offset, aggregate) in query.aggregates.enumerated() {

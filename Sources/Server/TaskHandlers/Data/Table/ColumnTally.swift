@@ -74,35 +74,37 @@ struct ColumnTally {
 
     /// Adds one cell to the tally. `field` must be trimmed and not empty.
     mutating func add(_ field: ArraySlice<UInt8>, row: Int) {
-        func example() -> Column.Example {
+        func makeExample() -> Column.Example {
             Column.Example(cell: .text(String(decoding: field, as: UTF8.self)), row: row)
         }
-        func shapeByte(_ byte: UInt8) -> UInt8 { TokenizedText.isDigit(byte) ? UInt8(ascii: "0") : byte }
+        func digitReplacedByZero(_ byte: UInt8) -> UInt8 { TokenizedText.isDigit(byte) ? UInt8(ascii: "0") : byte }
         if first == nil {
-            (first, shape) = (example(), field.map(shapeByte))
-        } else if !shape.isEmpty, shape.count != field.count || !zip(shape, field).allSatisfy({ $0 == shapeByte($1) }) {
+            (first, shape) = (makeExample(), field.map(digitReplacedByZero))
+        } else if !shape.isEmpty,
+            shape.count != field.count || !zip(shape, field).allSatisfy({ $0 == digitReplacedByZero($1) })
+        {
             shape = []
         }
         switch type == nil ? Numeral.form(of: field) : nil {
         case .integer:
             integers += 1
-            recordExample(.numbers, example)
+            recordExample(.numbers, makeExample)
         // The number overflows a double, so treat it as text.
         case .number where Cell(number: field) == nil:
             texts += 1
             candidates = []
-            recordExample(nil, example)
+            recordExample(nil, makeExample)
         case .number:
             numbers += 1
-            recordExample(.numbers, example)
+            recordExample(.numbers, makeExample)
             // The point may be a thousands separator. Once that ambiguity is recorded, further ambiguous numbers add no
             // information.
             if candidates.count > 1, conflicts.isEmpty || !NumberParser.hasAmbiguousPoint(field) {
-                narrowCandidates(by: TokenizedText(field), example)
+                narrowCandidates(by: TokenizedText(field), makeExample)
             }
         case nil:
             texts += 1
-            if type != .text { addText(field, example) }
+            if type != .text { addText(field, makeExample) }
         }
     }
 
@@ -121,7 +123,7 @@ struct ColumnTally {
         if type == nil, ParsedDate.isISODay(field) {
             familyCounts[ValueFormat.Family.dates.rawValue] += 1
             recordExample(.dates, example)
-            return narrowCandidatesToDays(example)
+            return narrowCandidatesToISODates(example)
         }
         // Skip parsing once a long column has proven to be mostly plain text.
         if candidates.isEmpty, texts > 1000, (familyCounts.reduce(0, +) + missingMarkerCount) * 4 < texts { return }
@@ -132,7 +134,7 @@ struct ColumnTally {
         }
         let text = TokenizedText(field)
         narrowCandidates(by: text, example)
-        let family = text.flatMap(Self.family)
+        let family = text.flatMap(Self.formatFamily)
         recordExample(family, example)
         if let family {
             familyCounts[family.rawValue] += 1
@@ -142,7 +144,7 @@ struct ColumnTally {
     }
 
     /// Keeps only the candidate formats that are compatible with an ISO date such as `2024-02-01`.
-    private mutating func narrowCandidatesToDays(_ example: () -> Column.Example) {
+    private mutating func narrowCandidatesToISODates(_ example: () -> Column.Example) {
         if hasDays || candidates.isEmpty { return }
         hasDays = true
         candidates = candidates.compactMap { $0.format.family == .dates ? $0.merged(with: ParsedDate.days) : nil }
@@ -174,7 +176,7 @@ struct ColumnTally {
         }
     }
 
-    private static func family(of text: TokenizedText) -> ValueFormat.Family? {
+    private static func formatFamily(of text: TokenizedText) -> ValueFormat.Family? {
         for format in [.time, .dayFirst, .monthFirst, .yearFirst, .decimalPoint, .decimalComma] as [ValueFormat] {
             guard let parsed = format.parse(text) else { continue }
             if format.family != .numbers { return format.family }
@@ -278,12 +280,12 @@ struct ColumnTally {
     /// The ambiguity of a column in which most, but not all, values belong to one format family. Nil for other columns.
     private var mixedValuesAmbiguity: Column.Ambiguity? {
         let numerals = integers + numbers
-        func count(_ family: ValueFormat.Family) -> Int {
+        func cellCount(inFamily family: ValueFormat.Family) -> Int {
             familyCounts[family.rawValue] + (family == .numbers ? numerals : 0)
         }
-        let most = ValueFormat.Family.allCases.max { count($0) < count($1) }
+        let most = ValueFormat.Family.allCases.max { cellCount(inFamily: $0) < cellCount(inFamily: $1) }
         guard let family = type?.candidateFormats.first?.family ?? most,
-            type != nil || count(family) * 2 > numerals + texts - missingMarkerCount
+            type != nil || cellCount(inFamily: family) * 2 > numerals + texts - missingMarkerCount
         else { return nil }
         if !outliers.isEmpty { return .mixed(family, outliers) }
         let others = examples.enumerated().filter { $0.offset != family.rawValue }.compactMap(\.element)

@@ -30,7 +30,7 @@ struct ColumnTyping: Sendable {
     /// Infers the columns from their tallies.
     ///
     /// - Parameter allTallies: Also tallies the columns that the query does not use, which may reveal a decimal comma.
-    func columns(of tallies: [ColumnTally], allTallies: () throws -> [ColumnTally]) throws -> [Column] {
+    func inferColumns(of tallies: [ColumnTally], allTallies: () throws -> [ColumnTally]) throws -> [Column] {
         let hasDecimalCommaElsewhere =
             try tallies.contains { $0.hasUncertainPoint } && conventions.decimal == nil
             && allTallies().contains { $0.hasDecimalComma }

@@ -16,17 +16,17 @@ struct TotalRows {
     /// The first two bytes of each word, which rule out most fields without decoding them.
     private static let prefixKeys = Set(words.union(qualifiers).compactMap { prefixKey(of: Array($0.utf8)[...]) })
 
-    mutating func inspect(row: Int, fieldCount: Int, field: (Int) -> ArraySlice<UInt8>) {
+    mutating func recordIfTotalRow(row: Int, fieldCount: Int, field: (Int) -> ArraySlice<UInt8>) {
         endsWithoutLabel = fieldCount > 1 && field(0).allSatisfy(CSVReader.isBlank)
         guard labeled.count < HandlerLimits.exampleCells else { return }
-        for index in 0..<min(fieldCount, Self.labelFields) where Self.isLabel(field(index)) {
+        for index in 0..<min(fieldCount, Self.labelFields) where Self.isTotalLabel(field(index)) {
             return labeled.append(Column.Example(cell: .text(String(decoding: field(index), as: UTF8.self)), row: row))
         }
     }
 
     /// Returns whether `field` labels a total. Matches `Total`, `TOTAL:`, `Grand total` and `Total 2026`, but not
     /// `Total Energies`.
-    private static func isLabel(_ field: ArraySlice<UInt8>) -> Bool {
+    private static func isTotalLabel(_ field: ArraySlice<UInt8>) -> Bool {
         guard field.count <= labelBytes, let key = prefixKey(of: field.drop(while: CSVReader.isBlank)),
             prefixKeys.contains(key)
         else { return false }

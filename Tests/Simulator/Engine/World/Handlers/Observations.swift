@@ -75,7 +75,7 @@ package final class Observations: @unchecked Sendable {
         byTask[task]?.first { runs[$0].token == token }.flatMap { inputs[$0] }
     }
 
-    func recordStart(
+    func recordRunStart(
         _ task: TaskID, _ token: FencingToken, node: Int, start: Int, worker: Int? = nil, checkpoint: [UInt8] = []
     )
         -> Int
@@ -91,7 +91,7 @@ package final class Observations: @unchecked Sendable {
 
     func recordCallback(_ delivery: TaskID, _ payload: [UInt8]) { callbacks.append((delivery, payload)) }
 
-    func recordAddition(to workflow: TaskID, _ refs: [String], _ ids: [TaskID], by task: TaskID) {
+    func recordAddedSteps(to workflow: TaskID, _ refs: [String], _ ids: [TaskID], by task: TaskID) {
         let addition = Addition(workflow: workflow, refs: refs, ids: ids, task: task)
         additions.append(addition)
         additionObserver?(addition)
@@ -103,11 +103,11 @@ package final class Observations: @unchecked Sendable {
         return Array("\(runs[run].checkpoint + 1)".utf8)
     }
 
-    func recordSave(_ run: Int) { runs[run].hasSaved = true }
+    func recordCheckpointSaved(run: Int) { runs[run].hasSaved = true }
 
-    func recordPause(_ run: Int) { runs[run].wasPaused = true }
+    func recordPause(ofRun run: Int) { runs[run].wasPaused = true }
 
-    func recordEnd(_ run: Int, _ end: End) {
+    func recordRunEnd(_ run: Int, _ end: End) {
         guard runs[run].end == nil else { return }
         runs[run].ended = timeline.now
         runs[run].end = end
@@ -118,7 +118,7 @@ package final class Observations: @unchecked Sendable {
     func recordProcessExit(node: Int) {
         for index in runs.indices
         where runs[index].node == node && runs[index].worker == nil && runs[index].end == nil {
-            recordEnd(index, .interrupted)
+            recordRunEnd(index, .interrupted)
         }
     }
 }

@@ -48,19 +48,19 @@ struct ScenarioTask: Codable, Hashable, Sendable {
     }
 
     /// Records the end of a handler run on a node or a worker, and returns the outcome of the attempt.
-    func finish(_ run: Int, _ observations: Observations) -> LeaseOutcome {
+    func finishRun(_ run: Int, _ observations: Observations) -> LeaseOutcome {
         if let pause = pauses.dropFirst(observations.runs[run].checkpoint).first {
             let suspension = Suspension(
                 delay: pause.delay, tasks: pause.tasks, signals: pause.signals, isAny: pause.isAny,
                 checkpoint: observations.makeCheckpoint(for: run))
-            observations.recordEnd(run, .suspended)
+            observations.recordRunEnd(run, .suspended)
             return .suspended(suspension)
         }
         guard end != .completes else {
-            observations.recordEnd(run, .completed)
+            observations.recordRunEnd(run, .completed)
             return .completed(Array("1".utf8))
         }
-        observations.recordEnd(run, .failed(isRetryable: end == .failsRetryably))
+        observations.recordRunEnd(run, .failed(isRetryable: end == .failsRetryably))
         return .failed(
             TaskFailure(type: end.rawValue, message: "the errand says so", isRetryable: end == .failsRetryably))
     }

@@ -23,25 +23,25 @@ final class SimulatedCallbackHandler: TaskHandler, @unchecked Sendable {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
-        let run = observations.recordStart(attempt.id, attempt.token, node: node, start: start)
+        let run = observations.recordRunStart(attempt.id, attempt.token, node: node, start: start)
         observations.recordCallback(attempt.id, attempt.payload)
         do {
             try await process.sleep(for: .milliseconds(Int64(1 + attempt.id.low % 20)), isCancellable: true)
         } catch {
-            recordEnd(run, .cancelled)
+            recordRunEnd(run, .cancelled)
             throw error
         }
         let failures: UInt32 = attempt.id.low % 64 == 0 ? 2 : attempt.id.low % 8 == 0 ? 1 : 0
         guard attempt.token.attempt > failures else {
-            recordEnd(run, .failed(isRetryable: true))
+            recordRunEnd(run, .failed(isRetryable: true))
             throw HandlerError(type: "scripted", message: "the receiver is away", isRetryable: true)
         }
-        recordEnd(run, .completed)
+        recordRunEnd(run, .completed)
         return Array("1".utf8)
     }
 
     /// Records the end of a run, unless the process is dying and its actions are no longer visible.
-    private func recordEnd(_ run: Int, _ end: Observations.End) {
-        if process.isAlive { observations.recordEnd(run, end) }
+    private func recordRunEnd(_ run: Int, _ end: Observations.End) {
+        if process.isAlive { observations.recordRunEnd(run, end) }
     }
 }

@@ -31,7 +31,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
 
     package func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
-        let run = observations.recordStart(
+        let run = observations.recordRunStart(
             attempt.id, attempt.token, node: node, start: start, checkpoint: attempt.checkpoint)
         guard let script = HandlerScript(attempt.payload) else {
             let scenarioTasks = ScenarioTask.decodeAll(from: attempt.payload)
@@ -39,7 +39,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
                 observations.inputs[run] = ScenarioTask.Input(scenarioTasks: scenarioTasks, awaited: attempt.awaited)
                 return try await runScenarioTask(scenarioTask, run)
             }
-            recordEnd(run, .failed(isRetryable: false))
+            recordRunEnd(run, .failed(isRetryable: false))
             throw HandlerError.invalidPayload("the payload is no script of the simulator")
         }
         let length = script.outcome == .hangs ? Duration.seconds(1_000_000) : .milliseconds(Int64(script.milliseconds))
@@ -54,29 +54,29 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
                 attempt.reportProgress(0.5, "half of it")
                 // Dropped: a handler that cannot save a checkpoint continues.
                 if (try? await attempt.saveCheckpoint(observations.makeCheckpoint(for: run))) != nil, process.isAlive {
-                    observations.recordSave(run)
+                    observations.recordCheckpointSaved(run: run)
                 }
                 try await process.sleep(for: length / 2, isCancellable: isCancellable)
             } else if !script.runsInline {
                 try await process.sleep(for: length, isCancellable: isCancellable)
             }
         } catch let error as HandlerError {
-            recordEnd(run, .failed(isRetryable: error.isRetryable))
+            recordRunEnd(run, .failed(isRetryable: error.isRetryable))
             throw error
         } catch {
-            recordEnd(run, .cancelled)
+            recordRunEnd(run, .cancelled)
             throw error
         }
         let isFailing = attempt.token.attempt <= script.failures
         switch script.outcome {
         case .completes where !isFailing, .ignoresCancellation where !isFailing, .hangs:
-            recordEnd(run, .completed)
+            recordRunEnd(run, .completed)
             return script.result
         case .completes, .ignoresCancellation, .fails:
-            recordEnd(run, .failed(isRetryable: true))
+            recordRunEnd(run, .failed(isRetryable: true))
             throw HandlerError(type: "scripted", message: "the script says so", isRetryable: true)
         case .failsPermanently:
-            recordEnd(run, .failed(isRetryable: isFailing))
+            recordRunEnd(run, .failed(isRetryable: isFailing))
             throw HandlerError(type: "scripted", message: "the script says so", isRetryable: isFailing)
         }
     }
@@ -85,11 +85,11 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         do {
             try await process.sleep(for: .milliseconds(Int64(scenarioTask.milliseconds)), isCancellable: true)
         } catch {
-            recordEnd(run, .cancelled)
+            recordRunEnd(run, .cancelled)
             throw error
         }
         guard process.isAlive else { throw CancellationError() }
-        switch scenarioTask.finish(run, observations) {
+        switch scenarioTask.finishRun(run, observations) {
         case .completed(let result): return result
         case .suspended(let suspension): throw AttemptSuspended(suspension)
         case .failed(let failure):
@@ -107,19 +107,19 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
                 ref: child.0, taskType: Self.taskType, payload: child.1.payload,
                 dependsOn: index > 0 ? [index - 1] : [])
         }
-        func add() async throws {
-            let ids = try await workflow.add(children)
+        func addAndRecordChildren() async throws {
+            let ids = try await workflow.addChildTasks(children)
             guard process.isAlive else { throw CancellationError() }
-            observations.recordAddition(to: workflow.id, refs, ids, by: task)
+            observations.recordAddedSteps(to: workflow.id, refs, ids, by: task)
         }
-        guard script.milliseconds % 2 == 0 else { return try await add() }
-        async let other: Void = add()
-        try await add()
+        guard script.milliseconds % 2 == 0 else { return try await addAndRecordChildren() }
+        async let other: Void = addAndRecordChildren()
+        try await addAndRecordChildren()
         try await other
     }
 
     /// Records the end of a run, unless the process is dying and its actions are no longer visible.
-    private func recordEnd(_ run: Int, _ end: Observations.End) {
-        if process.isAlive { observations.recordEnd(run, end) }
+    private func recordRunEnd(_ run: Int, _ end: Observations.End) {
+        if process.isAlive { observations.recordRunEnd(run, end) }
     }
 }

@@ -63,7 +63,7 @@ struct Path {
 
 extension SeededGenerator {
     /// Returns an exponentially distributed duration, capped at 20 times the mean.
-    mutating func exponential(_ mean: Duration) -> Duration {
+    mutating func drawExponential(mean: Duration) -> Duration {
         guard mean > .zero else { return .zero }
         return .nanoseconds(Int64(Double(mean.nanoseconds) * min(20, -log(uniformFraction()))))
     }
@@ -72,5 +72,5 @@ extension SeededGenerator {
     mutating func uniformFraction() -> Double { Double((next() >> 11) + 1) * 0x1p-53 }
 
     /// Returns true with the given probability. Consumes no random number if the probability is zero.
-    mutating func chance(_ probability: Double) -> Bool { probability > 0 && uniformFraction() <= probability }
+    mutating func drawBool(probability: Double) -> Bool { probability > 0 && uniformFraction() <= probability }
 }

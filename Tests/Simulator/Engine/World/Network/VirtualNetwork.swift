@@ -78,7 +78,7 @@ package final class VirtualNetwork: @unchecked Sendable {
 
     /// Returns the index of the machine with this address, or nil if there is none. `base` is the gossip or peer port
     /// of machine 0.
-    func host(of address: Address, port base: UInt16) -> Int? {
+    func hostIndex(of address: Address, port base: UInt16) -> Int? {
         guard address.port >= base, Int(address.port - base) < hosts.count else { return nil }
         return Int(address.port - base)
     }
@@ -111,7 +111,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         // Abandon the connections first, so that a killed process cannot send anything more.
         let connections = hosts[node].connections
         hosts[node].connections = []
-        for connection in connections { connection.abandon(isPowered: isPowered) }
+        for connection in connections { connection.handleProcessExit(isPowered: isPowered) }
         hosts[node].port = nil
         hosts[node].gossip?.close()
         hosts[node].process = nil
@@ -138,7 +138,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     /// Sets the behavior of one path. `from` and `to` are indexes in `World.nodes`.
     package func setPath(from: Int, to: Int, _ settings: PathSettings) { paths[from * stride + to].settings = settings }
 
-    package func path(from: Int, to: Int) -> PathSettings { paths[from * stride + to].settings }
+    package func pathSettings(from: Int, to: Int) -> PathSettings { paths[from * stride + to].settings }
 
     /// Sets the behavior of all paths, including the paths of nodes that are added later.
     package func setAllPaths(_ settings: PathSettings) {
@@ -147,7 +147,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// Cuts the path from one node to another. The reverse path is unaffected.
-    package func cut(from: Int, to: Int) {
+    package func cutPath(from: Int, to: Int) {
         guard from != to, paths[from * stride + to].cutSince == nil else { return }
         let since = timeline.now
         paths[from * stride + to].cutSince = since
@@ -159,7 +159,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    package func heal(from: Int, to: Int) {
+    package func healPath(from: Int, to: Int) {
         guard let since = paths[from * stride + to].cutSince else { return }
         paths[from * stride + to].cutSince = nil
         let length = timeline.now - since
@@ -176,7 +176,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         for from in hosts.indices {
             for to in hosts.indices
             where from != to && !groups.contains(where: { $0.contains(from) && $0.contains(to) }) {
-                cut(from: from, to: to)
+                cutPath(from: from, to: to)
             }
         }
     }
@@ -194,7 +194,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     package func healAll() {
         for from in hosts.indices {
             for to in hosts.indices {
-                heal(from: from, to: to)
+                healPath(from: from, to: to)
                 setRefusing(false, from: from, to: to)
             }
         }
@@ -216,7 +216,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     func drawLatency(from: Int, to: Int) -> Duration {
         let path = paths[from * stride + to].settings
         if from == to { return .microseconds(20) }
-        return path.latency + random.exponential(path.jitter)
+        return path.latency + random.drawExponential(mean: path.jitter)
     }
 
     /// Returns the random extra delay that packet loss and retransmissions add to a segment.
@@ -225,7 +225,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         guard loss > 0 else { return .zero }
         var delay = Duration.zero
         var wait = Self.retransmission
-        while random.chance(loss), wait < .seconds(60) {
+        while random.drawBool(probability: loss), wait < .seconds(60) {
             delay += wait
             wait = wait * 2
             counters.segmentsDelayed += 1
@@ -237,7 +237,8 @@ package final class VirtualNetwork: @unchecked Sendable {
     func drawPacketArrival(from: Int, to: Int, ofDatagram isDatagram: Bool = false) -> Bool {
         let path = paths[from * stride + to]
         let firewall = isDatagram ? path.settings.passesDatagrams : nil
-        return firewall ?? (path.cutSince == nil && !path.isRefusing) && !random.chance(path.settings.loss)
+        return firewall ?? (path.cutSince == nil && !path.isRefusing)
+            && !random.drawBool(probability: path.settings.loss)
     }
 
     // MARK: Datagrams
@@ -245,11 +246,12 @@ package final class VirtualNetwork: @unchecked Sendable {
     func send(_ bytes: [UInt8], from node: Int, to address: Address) {
         counters.datagrams += 1
         counters.datagramBytes += bytes.count
-        if let target = host(of: address, port: 20_000), isRefusing(from: node, to: target) {
+        if let target = hostIndex(of: address, port: 20_000), isRefusing(from: node, to: target) {
             counters.datagramsDropped += 1
-            return sendUnreachable(to: node, from: target)
+            return sendPortUnreachable(to: node, from: target)
         }
-        guard let target = host(of: address, port: 20_000), drawPacketArrival(from: node, to: target, ofDatagram: true)
+        guard let target = hostIndex(of: address, port: 20_000),
+            drawPacketArrival(from: node, to: target, ofDatagram: true)
         else {
             counters.datagramsDropped += 1
             return
@@ -257,13 +259,13 @@ package final class VirtualNetwork: @unchecked Sendable {
         tap?(bytes, node, target)
         let path = paths[node * stride + target].settings
         var copies = 1
-        if random.chance(path.duplication) {
+        if random.drawBool(probability: path.duplication) {
             copies = 2
             counters.datagramsDuplicated += 1
         }
         for _ in 0..<copies {
             var delay = drawLatency(from: node, to: target)
-            if random.chance(path.reordering) {
+            if random.drawBool(probability: path.reordering) {
                 delay += .nanoseconds(Int64(random.next() % 10_000_000))
                 counters.datagramsReordered += 1
             }
@@ -276,7 +278,7 @@ package final class VirtualNetwork: @unchecked Sendable {
 
     /// Delivers an attacker's datagram with the spoofed source address of `node`. Sends no "port unreachable" if the
     /// port is closed.
-    func inject(_ bytes: [UInt8], from node: Int, at target: Int) {
+    func injectSpoofedDatagram(_ bytes: [UInt8], from node: Int, at target: Int) {
         if hosts[target].gossip != nil { deliverDatagram(bytes, from: node, at: target) }
     }
 
@@ -289,15 +291,15 @@ package final class VirtualNetwork: @unchecked Sendable {
             counters.datagramsDropped += 1
             return
         }
-        process.deliver(.datagram) { channel.receive(bytes[...], Self.gossipAddress(node)) }
+        process.deliverInput(.datagram) { channel.receive(bytes[...], Self.gossipAddress(node)) }
     }
 
     /// Responds to a datagram for a closed port with an ICMP "port unreachable", which may itself be lost.
     private func handleClosedPort(to node: Int, from target: Int) {
-        if drawPacketArrival(from: target, to: node) { sendUnreachable(to: node, from: target) }
+        if drawPacketArrival(from: target, to: node) { sendPortUnreachable(to: node, from: target) }
     }
 
-    private func sendUnreachable(to node: Int, from target: Int) {
+    private func sendPortUnreachable(to node: Int, from target: Int) {
         guard let process = hosts[node].process else { return }
         counters.unreachables += 1
         timeline.schedule(

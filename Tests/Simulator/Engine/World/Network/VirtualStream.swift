@@ -81,7 +81,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
     func setReading(_ isWanted: Bool) {
         isReading = isWanted
         guard isWanted, !unread.isEmpty else { return }
-        process.perform { [self] in deliverUnreadSegments() }
+        process.enqueueOnSimulationThread { [self] in deliverUnreadSegments() }
     }
 
     func write(_ bytes: [UInt8]) { if !bytes.isEmpty { send(Segment(bytes: bytes)) } }
@@ -198,7 +198,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
             }
             return
         }
-        process.deliver(.segment) { [self] in
+        process.deliverInput(.segment) { [self] in
             unread.append(segment)
             deliverUnreadSegments()
         }
@@ -247,12 +247,12 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard isOpen, !isBroken else { return }
         isBroken = true
         network.remove(self, on: node)
-        process.deliver(.segment) { [self] in fail(ECONNRESET, "keep a connection") }
+        process.deliverInput(.segment) { [self] in fail(ECONNRESET, "keep a connection") }
     }
 
     /// Handles the exit of the process that owned this end. The kernel closes the connection, unless the machine has
     /// lost power.
-    func abandon(isPowered: Bool) {
+    func handleProcessExit(isPowered: Bool) {
         isOpen = false
         isAbandoned = true
         delegate = nil

@@ -27,11 +27,11 @@ final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
     }
 
     func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {
-        let remote = network.host(of: address, port: 30_000)
+        let remote = network.hostIndex(of: address, port: 30_000)
         let stream = VirtualStream(on: node, to: remote ?? node, process: process, network: network)
         stream.setDelegate(delegate)
         if remote == nil || !process.isAlive {
-            process.perform { stream.fail(EHOSTUNREACH, "connect to \(address)") }
+            process.enqueueOnSimulationThread { stream.fail(EHOSTUNREACH, "connect to \(address)") }
         } else {
             stream.dial()
         }
@@ -66,7 +66,7 @@ final class VirtualPort: StreamListener, @unchecked Sendable {
         let stream = VirtualStream(on: node, to: remote, process: process, network: network, dialler: dialler)
         prepare(stream)
         network.add(stream, on: node)
-        process.deliver(.connect) { [self] in accepted(stream, VirtualNetwork.peerAddress(remote)) }
+        process.deliverInput(.connect) { [self] in accepted(stream, VirtualNetwork.peerAddress(remote)) }
         return stream
     }
 
