@@ -71,7 +71,7 @@ struct MutationRun {
         "compensated-steps-not-rerun": ["scenarios=40"],
         "feature-level-not-raised": ["scenarios=40"],
         "keys-unbounded": ["key-bytes=1000", "keyed=100"],
-        "archive-progress-lost": ["redis=1", "redis-empty=500", "crash=500"],
+        "outcome-cache-lost": ["redis=1", "redis-empty=500", "crash=500"],
         "types-ignored": ["rare=100"],
         "local-tasks-first": ["workers=1", "load=1200", "long=1000", "quick=0", "queues=1", "intensity=5", "loss=0"],
         "worker-lease-not-renewed": [
