@@ -18,12 +18,12 @@ struct FileTests {
         try await withTemporaryDirectory { directory in
             let path = directory + "/promise"
             #expect(try DurableFile.read(path, upTo: 100) == nil)
-            try DurableFile.replace(path, with: [1, 2, 3])
+            try DurableFile.replaceFile(at: path, with: [1, 2, 3])
             #expect(try DurableFile.read(path, upTo: 100) == [1, 2, 3])
-            try DurableFile.replace(path, with: [])
+            try DurableFile.replaceFile(at: path, with: [])
             #expect(try DurableFile.read(path, upTo: 100) == [])
             let large = (0..<100_000).map { UInt8(truncatingIfNeeded: $0) }
-            try DurableFile.replace(path, with: large)
+            try DurableFile.replaceFile(at: path, with: large)
             #expect(try DurableFile.read(path, upTo: 100_000) == large)
             #expect(try FileManager.default.contentsOfDirectory(atPath: directory) == ["promise"])
         }
@@ -31,7 +31,7 @@ struct FileTests {
 
     @Test func readRejectsFileOverLimit() async throws {
         try await withTemporaryDirectory { directory in
-            try DurableFile.replace(directory + "/f", with: [UInt8](repeating: 0, count: 101))
+            try DurableFile.replaceFile(at: directory + "/f", with: [UInt8](repeating: 0, count: 101))
             let error = #expect(throws: SystemError.self) { try DurableFile.read(directory + "/f", upTo: 100) }
             #expect(error?.code == EFBIG)
         }
@@ -50,7 +50,7 @@ struct FileTests {
     @Test func missingDirectoryErrorIncludesPath() async throws {
         try await withTemporaryDirectory { directory in
             let path = directory + "/missing/f"
-            let error = #expect(throws: SystemError.self) { try DurableFile.replace(path, with: [1]) }
+            let error = #expect(throws: SystemError.self) { try DurableFile.replaceFile(at: path, with: [1]) }
             #expect(error?.code == ENOENT)
             #expect(error?.description.contains(path) == true)
         }
@@ -61,7 +61,7 @@ struct FileTests {
         try await withTemporaryDirectory { directory in
             let path = directory + "/f"
             try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
-            #expect(throws: SystemError.self) { try DurableFile.replace(path, with: [1]) }
+            #expect(throws: SystemError.self) { try DurableFile.replaceFile(at: path, with: [1]) }
             #expect(try FileManager.default.contentsOfDirectory(atPath: directory) == ["f"])
         }
     }
@@ -71,26 +71,28 @@ struct FileTests {
         try await withTemporaryDirectory { directory in
             chmod(directory, 0o500)
             defer { chmod(directory, 0o700) }
-            let error = #expect(throws: SystemError.self) { try DurableFile.replace(directory + "/f", with: [1]) }
+            let error = #expect(throws: SystemError.self) {
+                try DurableFile.replaceFile(at: directory + "/f", with: [1])
+            }
             #expect(error?.code == EACCES)
         }
     }
 
     /// `/proc` rejects new files from every user, including root.
     @Test func replaceFailsOnFileSystemThatRejectsNewFiles() async throws {
-        #expect(throws: SystemError.self) { try DurableFile.replace("/proc/apus", with: [1]) }
+        #expect(throws: SystemError.self) { try DurableFile.replaceFile(at: "/proc/apus", with: [1]) }
     }
 
     @Test func reserveAllocatesSpaceWithoutChangingLength() async throws {
         try await withTemporaryDirectory { directory in
-            let descriptor = try DurableFile.open(directory + "/f", O_RDWR | O_CREAT | O_CLOEXEC)
+            let descriptor = try DurableFile.openDescriptor(at: directory + "/f", flags: O_RDWR | O_CREAT | O_CLOEXEC)
             defer { close(descriptor) }
-            let result = DurableFile.reserveSpace(1 << 20, for: descriptor)
+            let result = DurableFile.reserveSpace(bytes: 1 << 20, for: descriptor)
             var status = stat()
             #expect(fstat(descriptor, &status) == 0)
             #expect(status.st_size == 0)
             #expect(result == 0 && status.st_blocks * 512 >= 1 << 20, "this file system does not preallocate space")
-            #expect(DurableFile.reserveSpace(1, for: -1) == -1 && errno == EBADF)
+            #expect(DurableFile.reserveSpace(bytes: 1, for: -1) == -1 && errno == EBADF)
         }
     }
 

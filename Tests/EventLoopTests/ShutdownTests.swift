@@ -43,7 +43,7 @@ struct ShutdownTests {
                 loop.addShutdownHook { record.append(loop.isCurrent ? name : "elsewhere") }
             }
             let removed = loop.addShutdownHook { record.append("removed") }
-            loop.removeShutdownHook(removed)
+            loop.removeShutdownHook(id: removed)
             loop.addShutdownHook {
                 _ = loop.schedule(after: .zero) { record.append("scheduled") }
                 do {

@@ -6,9 +6,9 @@ struct SystemCertificatesTests {
         try await withTemporaryDirectory { directory in
             let (builtIn, missing, other) = (directory + "/built-in", directory + "/missing", directory + "/other")
             #expect(SystemCertificates.fallbackBundlePath(replacing: builtIn, among: [missing, other]) == nil)
-            try DurableFile.replace(other, with: [1])
+            try DurableFile.replaceFile(at: other, with: [1])
             #expect(SystemCertificates.fallbackBundlePath(replacing: builtIn, among: [missing, other]) == other)
-            try DurableFile.replace(builtIn, with: [1])
+            try DurableFile.replaceFile(at: builtIn, with: [1])
             #expect(SystemCertificates.fallbackBundlePath(replacing: builtIn, among: [missing, other]) == nil)
         }
     }

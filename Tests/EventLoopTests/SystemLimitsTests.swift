@@ -15,10 +15,10 @@ import Testing
             try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
             try text.write(toFile: root + path, atomically: false, encoding: .utf8)
         }
-        return Processors.availableCount(in: root)
+        return Processors.availableCPUCount(fileSystemRoot: root)
     }
 
-    private let unlimitedCount = Processors.availableCount(in: "/nowhere")
+    private let unlimitedCount = Processors.availableCPUCount(fileSystemRoot: "/nowhere")
 
     @Test(arguments: ["100000 100000", "50000 100000\n", "1000 100000"])
     func cgroupQuotaLimitsProcessorCount(quota: String) throws {

@@ -48,7 +48,9 @@ extension APICluster {
 
     func stepID(_ ref: String, of workflow: String) throws -> String {
         let id = try #require(TaskID(workflow))
-        return try #require(try callService { try? await $0.workflows.stepIDs([ref], of: id)[ref] }).description
+        return try #require(
+            try callService { try? await $0.workflows.stepIDsByRef(includingRefs: [ref], inWorkflow: id)[ref] }
+        ).description
     }
 
     /// Acts as a worker until no task is ready. Returns the ref of each task that ran, or its payload if it has no ref.

@@ -78,7 +78,7 @@ import Testing
         for process: UInt32 in [1, 2, 1] {
             var request = LeaseRequest(worker: try #require(NodeName("pdf")), taskTypes: ["work"])
             request.info = WorkerInfo(process: process, slots: 4, stuck: 2)
-            _ = try cluster.callService(at: 0) { [request] in await $0.workers.leaseTasks(request) }
+            _ = try cluster.callService(onNodeAt: 0) { [request] in await $0.workers.leaseTasks(request) }
         }
         #expect(try alerts(of: cluster) == ["stuck", "shared_worker_name"])
     }

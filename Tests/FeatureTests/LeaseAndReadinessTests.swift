@@ -10,7 +10,8 @@ import Testing
         let cluster = try APICluster(nodes: 3)
         try cluster.submit(at: 0)
         let lease = try #require(try cluster.leaseReadyTasks(for: .seconds(5), at: 1).first).lease
-        #expect(try cluster.callService(at: 1) { await $0.workers.extendLeases([lease], by: .seconds(600)) } == [])
+        #expect(
+            try cluster.callService(onNodeAt: 1) { await $0.workers.extendLeases([lease], by: .seconds(600)) } == [])
         cluster.world.nodes[0].crash(.kill)
         cluster.world.run(for: .seconds(20))
         #expect(try cluster.leaseReadyTasks().isEmpty)

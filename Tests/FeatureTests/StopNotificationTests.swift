@@ -66,7 +66,7 @@ import Testing
         let start = cluster.world.now
         guard
             case .tasks(let tasks, let stopped) = try cluster.callService(
-                at: node, { await $0.workers.leaseTasks(request) })
+                onNodeAt: node, { await $0.workers.leaseTasks(request) })
         else {
             throw APICluster.Failure("the lease request was rejected")
         }

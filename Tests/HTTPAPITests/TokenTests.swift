@@ -151,7 +151,7 @@ import Testing
 
     @Test func unknownTokenIsIgnoredOnlyIfClusterHasNoTokens() async throws {
         let api = AuthenticatedRouteHarness(isRequired: false)
-        let foreign = Caller.newToken(named: "shop")
+        let foreign = Caller.generateTokenSecret(named: "shop")
         #expect(await api(.get, "/health", as: foreign).status == 200)
         _ = try await api.createToken("shop", "watch")
         #expect(await api(.get, "/health", as: foreign).status == 401)
@@ -172,7 +172,7 @@ import Testing
     }
 
     @Test func rootTokenChangesWithTheClusterKey() async {
-        let next = Caller.newToken(named: "root")
+        let next = Caller.generateTokenSecret(named: "root")
         api.authenticator.setRootTokens([next])
         #expect(await api(.get, "/api/tokens", as: next).status == 200)
         #expect(await api(.get, "/api/tokens", as: root).status == 401)
@@ -221,7 +221,7 @@ import Testing
     }
 
     @Test func invalidTokensAreRateLimitedPerAddress() async {
-        let wrong = Caller.newToken(named: "old")
+        let wrong = Caller.generateTokenSecret(named: "old")
         for _ in 0..<Limits.invalidTokensPerSecond { #expect(await api(.get, "/health", as: wrong).status == 401) }
         #expect(await api(.get, "/health", as: wrong).status == 429)
         #expect(await api(.get, "/health", as: wrong, from: "10.0.0.10").status == 401)
@@ -262,7 +262,7 @@ import Testing
         let token = try await api.createToken("operator", "admin")
         api.service.update { $0.hasLatestSettings = false }
         #expect(await api(.get, "/api/cluster", as: token).status == 200)
-        for callerToken in [token, Caller.newToken(named: "new")] {
+        for callerToken in [token, Caller.generateTokenSecret(named: "new")] {
             let response = await api(.get, "/api/tasks", as: callerToken)
             #expect(response.status == 503 && response.headers[.retryAfter] != nil)
         }
@@ -316,9 +316,9 @@ import Testing
     }
 
     @Test func webSocketSendsTokenAsSubprotocolAndClosesOnRevocation() async throws {
-        let token = Caller.newToken(named: "page")
+        let token = Caller.generateTokenSecret(named: "page")
         try await withServer { server in
-            let tokens = [token, Caller.newToken(named: "other")].map {
+            let tokens = [token, Caller.generateTokenSecret(named: "other")].map {
                 APITokenSettings(name: "page", digest: Caller.digest(of: $0), scopes: .watch, createdAt: Samples.time)
             }
             server.service.update { $0.settings?.tokens = tokens }

@@ -19,7 +19,7 @@ import Testing
     {
         var (query, found) = (first, [ArchiveEntry]())
         while true {
-            let pages = try directories.map { try ArchiveSearch(in: $0, budget: budget).readPage(query) }
+            let pages = try directories.map { try ArchiveSearch(in: $0, budget: budget).readPage(matching: query) }
             let page = ArchivePage(merging: pages, limit: query.limit)
             found += page.tasks
             guard let next = page.next else { return found }
@@ -107,7 +107,7 @@ import Testing
     }
 
     @Test func segmentFileCountIsBoundedAcrossRestarts() throws {
-        for number in 1...Limits.smallSegments { directory.append([0], to: "\(number).5.5.ended") }
+        for number in 1...Limits.smallSegments { directory.append([0], toFile: "\(number).5.5.ended") }
         var writer = ArchiveWriter(in: directory, capacity: 1 << 20)
         try writer.write(ArchiveBatch())
         #expect(directory.fileSizes().count == Limits.smallSegments - 1 && directory.fileSizes()["1.5.5.ended"] == nil)
@@ -120,7 +120,7 @@ import Testing
         for index in tasks.indices { tasks[index].metadata = Array(repeating: label, count: Limits.metadataEntries) }
         var writer = ArchiveWriter(in: directory, capacity: 1 << 30)
         try writer.write(batch(tasks))
-        let page = try ArchiveSearch(in: directory).readPage(ArchiveQuery(limit: 1000))
+        let page = try ArchiveSearch(in: directory).readPage(matching: ArchiveQuery(limit: 1000))
         #expect(page.tasks.count < 140 && page.tasks.reduce(0) { $0 + $1.packed.count } <= Limits.archivePageBytes)
         #expect(page.next == page.tasks.last?.key && page.knownSince == tasks.map(\.key.finishedAt).min())
     }

@@ -23,7 +23,7 @@ struct HistorySamples {
         for _ in 0..<randomInt(below: 4) {
             let subject = HistoryRow.Subject(taskType: randomWord(), queue: "q\(randomInt(below: 2))")
             let (count, wait) = (UInt64(randomInt(below: 1000)), Duration.milliseconds(randomInt(below: 3)))
-            row.updateStats(subject) { stats in
+            row.updateStats(for: subject) { stats in
                 stats.accepted += count
                 stats.completed += count / 2
                 stats.waitingMinutes += count / 3

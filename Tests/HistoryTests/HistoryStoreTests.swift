@@ -11,7 +11,7 @@ import Testing
 
     private func row(minute: Int, completed: UInt64 = 1) -> HistoryRow {
         var row = HistoryRow(at: time(minute: minute))
-        row.updateStats(subject) { $0.completed = completed }
+        row.updateStats(for: subject) { $0.completed = completed }
         return row
     }
 
@@ -34,9 +34,9 @@ import Testing
 
     private func replicate(_ source: HistoryStore, to target: HistoryStore) throws {
         for file in try target.filesToFetch(from: try source.inventory(for: query(.hour, hours: 500)).files) {
-            let part = try source.readChunk(after: file)
-            #expect(try target.appendChunk(part, after: file))
-            #expect(try !target.appendChunk(part, after: file))
+            let part = try source.readChunk(following: file)
+            #expect(try target.appendChunkIfUnchanged(part, to: file))
+            #expect(try !target.appendChunkIfUnchanged(part, to: file))
         }
     }
 
@@ -105,7 +105,7 @@ import Testing
         for (minute, waiting) in [(0, 10), (0, 20), (1, 30), (2, 0)] as [(Int, UInt64)] {
             var row = HistoryRow(at: time(minute: minute))
             row.markWaitingTasksSampled()
-            row.updateStats(.init(taskType: "", queue: "q")) { $0.waitingMinutes = waiting }
+            row.updateStats(for: .init(taskType: "", queue: "q")) { $0.waitingMinutes = waiting }
             sums.add([row, self.row(minute: 20)], for: query(.quarter))
         }
         #expect(sums.rows.map(\.waiting) == [20, nil] && Array(sums.totals.keys) == ["a"])
@@ -115,11 +115,11 @@ import Testing
         var row = HistoryRow(at: HistorySamples.start)
         var sums = HistoryAggregate()
         for number in 0..<Limits.historySubjects + excess {
-            row.updateStats(.init(taskType: "t\(number)", queue: "q")) { $0.accepted += 1 }
+            row.updateStats(for: .init(taskType: "t\(number)", queue: "q")) { $0.accepted += 1 }
         }
         for number in 0..<Limits.historyTotals + excess {
             var one = HistoryRow(at: HistorySamples.start)
-            one.updateStats(.init(taskType: "t\(number)", queue: "q")) { $0.accepted += 1 }
+            one.updateStats(for: .init(taskType: "t\(number)", queue: "q")) { $0.accepted += 1 }
             sums.add([one], for: query(.hour))
         }
         #expect(try HistoryRow(packed: row.packed).stats[.other]?.accepted == (excess == 0 ? nil : 1))
@@ -150,6 +150,8 @@ import Testing
         #expect(annotations.all.count == Limits.historyAnnotations && annotations.all[1].key == "v2")
         #expect(annotations.all[0].at == time(minute: 2) && annotations.all[0].taskTypes == ["a", "b"])
         let types = (0...Limits.annotatedTypes).map { "t\($0)" }
-        #expect(!annotations.all[0].mayAffect("c") && types.allSatisfy(deploy("wide", minute: 0, types).mayAffect))
+        #expect(
+            !annotations.all[0].mayAffect(taskType: "c") && types.allSatisfy(deploy("wide", minute: 0, types).mayAffect)
+        )
     }
 }

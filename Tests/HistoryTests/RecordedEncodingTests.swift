@@ -16,7 +16,7 @@ import Testing
         let subject = HistoryRow.Subject(taskType: "mail", queue: "größe")
         var row = HistoryRow(at: start + .seconds(60))
         row.markWaitingTasksSampled()
-        row.updateStats(subject) { stats in
+        row.updateStats(for: subject) { stats in
             (stats.accepted, stats.started, stats.completed, stats.failed, stats.cancelled) = (300, 2, 3, 4, 5)
             (stats.expired, stats.failedAttempts, stats.timedOut, stats.interrupted) = (6, 7, 8, 9)
             (stats.waitingMinutes, stats.longestWait, stats.isPaused) = (10, .milliseconds(1500), true)

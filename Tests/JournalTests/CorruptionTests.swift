@@ -24,14 +24,15 @@ import Testing
 
     /// Locates the last group, which no durability watermark covers.
     private func lastGroup(_ volume: MemoryVolume) throws -> (file: String, range: Range<Int>, records: Int) {
-        let check = try JournalCheck(volume, expected: owner, checkingRecords: true)
+        let check = try JournalCheck(volume, expectedOwner: owner, checkingRecords: true)
         let last = try #require(check.last)
         let content = try #require(volume.contents[last.file])
         return content.withUnsafeBytes { file in
             let location = GroupCodec.Location(store: owner.store, segment: last.number)
             var offset = SegmentHeader.bytes
             var result = (last.file, offset..<offset, 0)
-            while offset < last.bytes, let group = try? GroupCodec.readHeader(file, at: offset, location: location) {
+            while offset < last.bytes, let group = try? GroupCodec.readHeader(in: file, at: offset, location: location)
+            {
                 result = (last.file, offset..<group.endOffset(from: offset), group.count)
                 offset = group.endOffset(from: offset)
             }
@@ -42,10 +43,10 @@ import Testing
     /// Segment numbers start at 1, and every segment number needs a successor.
     @Test(arguments: ["journal-0000000000000000", "journal-ffffffffffffffff"])
     func fileWithOutOfRangeSegmentNumberIsIgnored(name: String) throws {
-        #expect(SegmentName.segmentNumber(of: name) == nil)
+        #expect(SegmentName.segmentNumber(fromFileName: name) == nil)
         let volume = MemoryVolume(VirtualScheduler())
         volume.setContent(name, [])
-        let check = try JournalCheck(volume, expected: owner, checkingRecords: true)
+        let check = try JournalCheck(volume, expectedOwner: owner, checkingRecords: true)
         #expect(check.rejection == nil && check.segments.isEmpty)
     }
 
@@ -128,7 +129,7 @@ import Testing
     /// A group in a later segment records how long the truncated segment was.
     @Test func truncatedEarlierSegmentIsRejected() async throws {
         let (volume, _) = try makeJournalVolume(closed: true)
-        let check = try JournalCheck(volume, expected: owner, checkingRecords: true)
+        let check = try JournalCheck(volume, expectedOwner: owner, checkingRecords: true)
         let segment = try #require(check.segments.first { $0.number + 1 == check.last?.number })
         let content = try #require(volume.contents[segment.file])
         for length in 0..<content.count {
@@ -183,7 +184,7 @@ import Testing
             volume.setContent(file, content)
         }
         let rejection = #expect(throws: JournalRejection.self) {
-            try Journal.recover(volume, identity: owner, item: { _ in })
+            try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
         }
         guard case .damaged("journal-0000000000000001", 492, _) = rejection else {
             Issue.record("\(rejection as Any)")
@@ -203,7 +204,7 @@ import Testing
             flipped[bit / 8] ^= 1 << UInt8(bit % 8)
             volume.setContent(file, flipped)
             let rejection = #expect(throws: JournalRejection.self) {
-                try Journal.recover(volume, identity: owner, item: { _ in })
+                try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
             }
             guard case .damaged(file, 0, _) = rejection else {
                 Issue.record("bit \(bit): \(rejection as Any)")
@@ -215,7 +216,7 @@ import Testing
 
     @Test func missingSegmentIsRejected() throws {
         let (volume, _) = try makeJournalVolume(closed: true)
-        let check = try JournalCheck(volume, expected: owner, checkingRecords: true)
+        let check = try JournalCheck(volume, expectedOwner: owner, checkingRecords: true)
         let last = try #require(check.last).number
         for segment in check.segments where segment.number < last {
             let disk = volume.afterCrash(.everything, VirtualScheduler())
@@ -246,7 +247,7 @@ import Testing
         content.replaceSubrange(second, with: content[first])
         volume.setContent(file, content)
         let rejection = #expect(throws: JournalRejection.self) {
-            try Journal.recover(volume, identity: owner, item: { _ in })
+            try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
         }
         guard case .damaged(file, second.lowerBound, _) = rejection else {
             Issue.record("\(rejection as Any)")

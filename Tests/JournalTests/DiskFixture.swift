@@ -43,7 +43,7 @@ extension Journal {
         calls: SystemCalls = SystemCalls(), observe: @escaping @Sendable (JournalEvent) -> Void = { _ in }
     ) throws -> Journal {
         let volume = DiskVolume(directory, on: loop, calls: calls)
-        let recovered = try Journal.recover(volume, identity: owner, item: { _ in })
+        let recovered = try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
         return Journal(recovered, on: volume, scheduler: loop, settings: settings, observe: observe)
     }
 

@@ -12,7 +12,7 @@ struct DiskVolumeTests {
         try await withTemporaryDirectory { directory in
             let volume = DiskVolume(directory)
             try volume.performBlocking([.create("a", reserving: 1 << 20), .append("a", [1, 2, 3]), .append("a", [4])])
-            #expect(try volume.list() == ["a"])
+            #expect(try volume.listFileNames() == ["a"])
             #expect(try volume.read("a", upTo: 4) == [1, 2, 3, 4])
             #expect(try volume.read("b", upTo: 4) == nil)
             try volume.performBlocking([
@@ -20,10 +20,10 @@ struct DiskVolumeTests {
             ])
             #expect(try volume.read("b", upTo: 10) == [1, 2, 5])
             try volume.performBlocking([.append("b", [6]), .remove("b")])
-            #expect(try volume.list() == [])
+            #expect(try volume.listFileNames() == [])
             try volume.replaceBlocking("c", with: [9])
             try FileManager.default.createDirectory(atPath: directory + "/d", withIntermediateDirectories: false)
-            #expect(try volume.list() == ["c"])
+            #expect(try volume.listFileNames() == ["c"])
         }
     }
 
@@ -36,7 +36,7 @@ struct DiskVolumeTests {
                 try volume.performBlocking([.create("a", reserving: 0), .append("a", bytes)])
                 func load(_ name: String, _ offset: Int, _ count: Int) async throws -> [UInt8]? {
                     let result: Result<[UInt8]?, SystemError> = await loop.wait { done in
-                        volume.load(name, from: offset, count: count) { done($0) }
+                        volume.readRange(of: name, from: offset, count: count) { done($0) }
                     }
                     return try result.get()
                 }
@@ -76,13 +76,15 @@ struct DiskVolumeTests {
             }
             let volume = DiskVolume(directory)
             let other = StoreHolder(name: owner.name, store: StoreID(owner.store.rawValue + 1))
-            #expect(throws: JournalRejection.self) { try Journal.recover(volume, identity: other, item: { _ in }) }
-            let recovered = try Journal.recover(volume, identity: owner, item: { _ in })
+            #expect(throws: JournalRejection.self) {
+                try Journal.recover(volume, identity: other, onReplayedItem: { _ in })
+            }
+            let recovered = try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
             #expect(recovered.isNew)
             #expect(!recovered.segments.isEmpty)
             try Journal.removePreparedSegments(volume, recovered)
-            #expect(try volume.list() == [])
-            #expect(try Journal.recover(volume, identity: other, item: { _ in }).isNew)
+            #expect(try volume.listFileNames() == [])
+            #expect(try Journal.recover(volume, identity: other, onReplayedItem: { _ in }).isNew)
         }
     }
 
@@ -101,7 +103,7 @@ struct DiskVolumeTests {
             }
             let error = #expect(throws: SystemError.self) { try volume.read("a", upTo: 2) }
             #expect(error?.code == EFBIG)
-            let missing = #expect(throws: SystemError.self) { try DiskVolume(directory + "/none").list() }
+            let missing = #expect(throws: SystemError.self) { try DiskVolume(directory + "/none").listFileNames() }
             #expect(missing?.code == ENOENT)
         }
     }
@@ -215,14 +217,14 @@ struct DiskVolumeTests {
                 try volume.performBlocking([.create("f", reserving: 4096)])
             }
             #expect(error?.code == ENOSPC)
-            #expect(try volume.list() == [])
+            #expect(try volume.listFileNames() == [])
             calls.reserve = { _, _ in
                 errno = EOPNOTSUPP
                 return -1
             }
             let other = DiskVolume(directory, on: nil, calls: calls)
             try other.performBlocking([.create("f", reserving: 4096)])
-            #expect(try other.list() == ["f"])
+            #expect(try other.listFileNames() == ["f"])
         }
     }
 
@@ -240,8 +242,8 @@ struct DiskVolumeTests {
                 try volume.performBlocking([.create("f", reserving: 256 << 10)])
             }
             #expect(error?.code == ENOSPC)
-            #expect(try volume.list() == [])
-            calls.reserve = { DurableFile.reserveSpace($0, for: $1) }
+            #expect(try volume.listFileNames() == [])
+            calls.reserve = { DurableFile.reserveSpace(bytes: $0, for: $1) }
             for space in [nil, (16 + 1) << 14] {
                 calls.freeBytes = { _ in space }
                 let other = DiskVolume(directory, on: nil, calls: calls)
@@ -279,7 +281,7 @@ struct DiskVolumeTests {
                     volume.replace("g", with: [1], completion: $0)
                 }
                 #expect(throws: Never.self) { try replaced.get() }
-                let names = try volume.list()
+                let names = try volume.listFileNames()
                 #expect(names == ["f", "g"])
             }
         }
@@ -326,7 +328,7 @@ struct DiskVolumeTests {
             }
             let records = try Journal.records(directory)
             #expect(records == (0..<2000).map { TestRecord.numbered($0).bytes })
-            #expect(try DiskVolume(directory).list().filter { $0.hasPrefix("journal-") }.count > 1)
+            #expect(try DiskVolume(directory).listFileNames().filter { $0.hasPrefix("journal-") }.count > 1)
         }
     }
 
@@ -374,7 +376,7 @@ extension SystemCalls {
             return -1
         }
         calls.reserve = { space, descriptor in
-            guard count.next() == number else { return DurableFile.reserveSpace(space, for: descriptor) }
+            guard count.next() == number else { return DurableFile.reserveSpace(bytes: space, for: descriptor) }
             errno = code
             return -1
         }

@@ -73,7 +73,7 @@ struct FormatTests {
         for _ in 0..<3 { before.append() }
         before.scheduler.runUntilIdle()
         for (name, file) in before.volume.files {
-            guard let number = SegmentName.segmentNumber(of: name) else { continue }
+            guard let number = SegmentName.segmentNumber(fromFileName: name) else { continue }
             var header = SegmentHeader(owner: owner, number: number, createdAt: 1)
             header.format = Format.first
             file.content.replaceSubrange(0..<SegmentHeader.bytes, with: header.encoded())
@@ -127,8 +127,8 @@ struct FormatTests {
         var group = PendingGroup(.records, begunAt: .zero)
         group.append(Array("abc".utf8))
         group.append([])
-        group.finalize(
-            durable: JournalPosition(segment: 6, offset: 4711), writtenAt: 1_700_000_000_000_001, store: owner.store,
+        group.fillInHeader(
+            syncedUpTo: JournalPosition(segment: 6, offset: 4711), writtenAt: 1_700_000_000_000_001, store: owner.store,
             at: JournalPosition(segment: 7, offset: 128))
         #expect(hexadecimal(group.bytes) == Self.goldenGroup)
 
@@ -137,14 +137,14 @@ struct FormatTests {
         file.withUnsafeBytes { file in
             let location = GroupCodec.Location(store: owner.store, segment: 7)
             do throws(GroupCodec.Flaw) {
-                let header = try GroupCodec.readHeader(file, at: 128, location: location)
+                let header = try GroupCodec.readHeader(in: file, at: 128, location: location)
                 #expect(header.kind == .records && header.count == 2 && header.bodyLength == 19)
                 #expect(header.durable == JournalPosition(segment: 6, offset: 4711))
                 #expect(header.writtenAt == 1_700_000_000_000_001)
                 var records = GroupCodec.RecordReader(of: header, at: 128)
-                let first = try records.next(in: file)
-                let second = try records.next(in: file)
-                let none = try records.next(in: file)
+                let first = try records.nextRecordRange(in: file)
+                let second = try records.nextRecordRange(in: file)
+                let none = try records.nextRecordRange(in: file)
                 #expect(first == 192..<195 && second == 203..<203 && none == nil)
             } catch {
                 Issue.record("\(error)")
@@ -154,8 +154,8 @@ struct FormatTests {
 
     @Test func snapshotMarkerMatchesGoldenBytes() {
         var group = PendingGroup(.snapshotEnd, begunAt: .zero, snapshot: 3)
-        group.finalize(
-            durable: JournalPosition(segment: 7, offset: 200), writtenAt: 1_700_000_000_000_002, store: owner.store,
+        group.fillInHeader(
+            syncedUpTo: JournalPosition(segment: 7, offset: 200), writtenAt: 1_700_000_000_000_002, store: owner.store,
             at: JournalPosition(segment: 7, offset: 300))
         #expect(hexadecimal(group.bytes) == Self.goldenMarker)
     }
@@ -167,14 +167,15 @@ struct FormatTests {
             var bytes = [UInt8](repeating: 0, count: GroupCodec.headerBytes)
             GroupCodec.appendRecord([1, 2, 3], to: &bytes)
             if corrupt { bytes[bytes.count - 1] ^= 1 }
-            GroupCodec.finalize(
-                &bytes, kind: .records, count: count, durable: durable, writtenAt: 0, snapshot: 0, location: location,
+            GroupCodec.fillInHeader(
+                of: &bytes, kind: .records, recordCount: count, durablePosition: durable, writtenAt: 0,
+                snapshotNumber: 0, location: location,
                 offset: 0)
             return bytes.withUnsafeBytes { file in
                 do throws(GroupCodec.Flaw) {
-                    let header = try GroupCodec.readHeader(file, at: 0, location: location)
+                    let header = try GroupCodec.readHeader(in: file, at: 0, location: location)
                     var records = GroupCodec.RecordReader(of: header, at: 0)
-                    while try records.next(in: file) != nil {}
+                    while try records.nextRecordRange(in: file) != nil {}
                     return nil
                 } catch {
                     return error
@@ -203,7 +204,7 @@ struct FormatTests {
             "journal-00000000000000001",
             "journal-0000000000000001.new", "lock", "",
         ] {
-            #expect(SegmentName.segmentNumber(of: other) == nil, "\(other)")
+            #expect(SegmentName.segmentNumber(fromFileName: other) == nil, "\(other)")
         }
     }
 }

@@ -138,7 +138,7 @@ struct FullDiskTests {
         #expect(fixture.journal.status.segments == 3)
         #expect(!fixture.journal.needsSnapshot(liveBytes: 4096))
         #expect(fixture.journal.needsSnapshot(liveBytes: 500))
-        let began = fixture.journal.beginSnapshot()
+        let began = fixture.journal.tryBeginSnapshot()
         #expect(began)
         fixture.append(bytes: 500)
         fixture.journal.endSnapshot()

@@ -85,15 +85,17 @@ struct JournalInspectionTests {
         var group = [UInt8](repeating: 0, count: GroupCodec.headerBytes)
         GroupCodec.appendRecord([1, 2, 3, 4], to: &group)
         group[group.count - 1] ^= 1
-        GroupCodec.finalize(
-            &group, kind: .records, count: 1, durable: JournalPosition(segment: 1, offset: 128),
-            writtenAt: 1_700_000_000_000_000, snapshot: 0,
+        GroupCodec.fillInHeader(
+            of: &group, kind: .records, recordCount: 1, durablePosition: JournalPosition(segment: 1, offset: 128),
+            writtenAt: 1_700_000_000_000_000, snapshotNumber: 0,
             location: GroupCodec.Location(store: owner.store, segment: 1),
             offset: 128)
         let file = SegmentName.fileName(for: 1)
         fixture.volume.setContent(file, (fixture.volume.contents[file] ?? []) + group)
         #expect(try JournalInspection(fixture.volume).rejection != nil)
-        #expect(throws: JournalRejection.self) { try Journal.recover(fixture.volume, identity: owner, item: { _ in }) }
+        #expect(throws: JournalRejection.self) {
+            try Journal.recover(fixture.volume, identity: owner, onReplayedItem: { _ in })
+        }
     }
 
     @Test func quarantineMovesWholeJournal() async throws {
@@ -111,21 +113,21 @@ struct JournalInspectionTests {
             let volume = DiskVolume(directory)
             try volume.replaceBlocking("disk", with: [1])
             try volume.replaceBlocking("other", with: [2])
-            let before = try volume.list()
+            let before = try volume.listFileNames()
             let time = Timestamp(milliseconds: 1_700_000_000_123)
-            let moved = try volume.quarantineJournal(others: ["disk", "missing"], at: time)
+            let moved = try volume.quarantineJournal(additionalFiles: ["disk", "missing"], at: time)
             #expect(moved.directory == "damaged-20231114T221320.123Z")
             #expect(moved.files.sorted() == before.filter { $0 != "other" }.sorted())
             #expect(moved.files.first == "disk")
-            #expect(try volume.list() == ["other"])
+            #expect(try volume.listFileNames() == ["other"])
             let quarantine = DiskVolume(directory + "/" + moved.directory)
-            #expect(try quarantine.list() == before.filter { $0 != "other" })
+            #expect(try quarantine.listFileNames() == before.filter { $0 != "other" })
             #expect(try Journal.records(directory + "/" + moved.directory).count == 20)
             // A new journal can start, even under another identity, and a second quarantine uses a different directory.
             let other = StoreHolder(name: owner.name, store: StoreID(99))
-            let recovered = try Journal.recover(volume, identity: other, item: { _ in })
+            let recovered = try Journal.recover(volume, identity: other, onReplayedItem: { _ in })
             #expect(recovered.isNew)
-            let again = try volume.quarantineJournal(others: [], at: time)
+            let again = try volume.quarantineJournal(additionalFiles: [], at: time)
             #expect(again.directory == "damaged-20231114T221320.123Z-2")
             #expect(again.files == [])
         }

@@ -20,7 +20,7 @@ final class JournalFixture: @unchecked Sendable {
     ) throws {
         volume = disk?.afterCrash(.everything, scheduler) ?? MemoryVolume(scheduler)
         volume.capacity = capacity
-        let recovered = try Journal.recover(volume, identity: owner, item: { _ in })
+        let recovered = try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
         let sink = EventSink()
         journal = Journal(
             recovered, on: volume, scheduler: scheduler,
@@ -239,7 +239,7 @@ struct JournalTests {
         #expect(!fixture.append())
         fixture.journal.whenDurable { fixture.completions.append($0) }
         fixture.journal.close { fixture.completions.append($0) }
-        #expect(!fixture.journal.beginSnapshot() && !fixture.journal.needsSnapshot(liveBytes: 0))
+        #expect(!fixture.journal.tryBeginSnapshot() && !fixture.journal.needsSnapshot(liveBytes: 0))
         fixture.journal.endSnapshot()
         fixture.scheduler.advance(.seconds(60))
         #expect(fixture.completions == [false, false, false, false])
@@ -300,7 +300,7 @@ struct JournalTests {
             StoreHolder(name: name("node-2"), store: owner.store), StoreHolder(name: owner.name, store: StoreID(1)),
         ] {
             let rejection = #expect(throws: JournalRejection.self) {
-                try Journal.recover(fixture.volume, identity: other, item: { _ in })
+                try Journal.recover(fixture.volume, identity: other, onReplayedItem: { _ in })
             }
             #expect(rejection == .foreign(file: SegmentName.fileName(for: 1), owner: owner, expected: other))
             #expect(rejection?.description.contains("belongs to node node-1 (store 0123456789abcdef)") == true)
@@ -314,10 +314,10 @@ struct JournalTests {
         let file = SegmentName.fileName(for: 1)
         var content = try #require(fixture.volume.contents[file])
         content[9] = 3
-        content.overwrite(content.withUnsafeBytes { CRC32C.checksum(of: $0.slice(0..<124)) }, at: 124)
+        content.overwriteInteger(content.withUnsafeBytes { CRC32C.checksum(of: $0.slice(0..<124)) }, at: 124)
         fixture.volume.setContent(file, content)
         let rejection = #expect(throws: JournalRejection.self) {
-            try Journal.recover(fixture.volume, identity: owner, item: { _ in })
+            try Journal.recover(fixture.volume, identity: owner, onReplayedItem: { _ in })
         }
         #expect(rejection == .unsupportedVersion(file: file, version: 3, known: 2))
     }

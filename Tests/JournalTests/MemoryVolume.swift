@@ -49,9 +49,9 @@ final class MemoryVolume: Volume, @unchecked Sendable {
 
     // MARK: - Volume
 
-    func list() throws(SystemError) -> [String] { files.keys.sorted() }
+    func listFileNames() throws(SystemError) -> [String] { files.keys.sorted() }
 
-    func freeBytes(completion: @escaping @Sendable (Int?) -> Void) { completion(capacity - usedBytes) }
+    func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void) { completion(capacity - usedBytes) }
 
     func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
         guard let content = files[name]?.content else { return nil }
@@ -81,8 +81,8 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         }
     }
 
-    func load(
-        _ name: String, from offset: Int, count: Int,
+    func readRange(
+        of name: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
     ) { preconditionFailure("The journal reads nothing while it runs.") }
 

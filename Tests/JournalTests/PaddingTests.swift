@@ -30,7 +30,7 @@ private func fileSystemSupportsPadding() async throws -> Bool {
     }
 
     private static func checkJournal(in directory: String) throws -> JournalCheck {
-        try JournalCheck(DiskVolume(directory), expected: owner, checkingRecords: true)
+        try JournalCheck(DiskVolume(directory), expectedOwner: owner, checkingRecords: true)
     }
 
     @Test(arguments: [true, false]) func appendsOfAnySizeAreReadBack(hasRing: Bool) async throws {

@@ -16,15 +16,15 @@ struct SnapshotTests {
     @Test(arguments: syncPolicies) func segmentsBeforeSnapshotAreRemoved(_ policy: SyncPolicy) throws {
         let fixture = try JournalFixture(sync: policy, segmentBytes: 2048)
         fill(fixture, segments: 4)
-        let began = fixture.journal.beginSnapshot()
+        let began = fixture.journal.tryBeginSnapshot()
         #expect(began && fixture.journal.isSnapshotOpen)
-        #expect(!fixture.journal.beginSnapshot())
+        #expect(!fixture.journal.tryBeginSnapshot())
         for _ in 0..<3 { fixture.append(bytes: 50) }
         fixture.scheduler.runUntilIdle()
         #expect(fixture.journal.status.segments >= 4)
         let start = fixture.volume.log.count
         fixture.journal.endSnapshot()
-        #expect(!fixture.journal.isSnapshotOpen && !fixture.journal.beginSnapshot())
+        #expect(!fixture.journal.isSnapshotOpen && !fixture.journal.tryBeginSnapshot())
         fixture.scheduler.runUntilIdle()
         // Under every sync policy, the end marker is synced before any segment is removed. The oldest segment is
         // removed first.
@@ -37,7 +37,7 @@ struct SnapshotTests {
             Issue.record("\(fixture.events)")
             return
         }
-        let again = fixture.journal.beginSnapshot()
+        let again = fixture.journal.tryBeginSnapshot()
         #expect(again)
     }
 
@@ -45,7 +45,7 @@ struct SnapshotTests {
     @Test func appendsAreInterleavedWithSegmentRemovals() throws {
         let fixture = try JournalFixture(segmentBytes: 2048)
         fill(fixture, segments: 5)
-        _ = fixture.journal.beginSnapshot()
+        _ = fixture.journal.tryBeginSnapshot()
         fixture.journal.endSnapshot()
         fixture.journal.whenDurable { _ in
             fixture.append()
@@ -59,19 +59,19 @@ struct SnapshotTests {
     @Test func abandonedSnapshotIsRecoveredAsIncomplete() throws {
         let fixture = try JournalFixture(segmentBytes: 2048)
         fill(fixture, segments: 3)
-        _ = fixture.journal.beginSnapshot()
+        _ = fixture.journal.tryBeginSnapshot()
         fixture.append(bytes: 33)
         fixture.scheduler.runUntilIdle()
         fixture.journal.abandonSnapshot()
         fixture.journal.abandonSnapshot()
         #expect(!fixture.journal.isSnapshotOpen)
-        let began = fixture.journal.beginSnapshot()
+        let began = fixture.journal.tryBeginSnapshot()
         #expect(began)
         fixture.append(bytes: 44)
         fixture.journal.endSnapshot()
         fixture.append(bytes: 55)
         fixture.scheduler.runUntilIdle()
-        _ = fixture.journal.beginSnapshot()
+        _ = fixture.journal.tryBeginSnapshot()
         fixture.append(bytes: 66)
         fixture.scheduler.runUntilIdle()
         var items: [String] = []
@@ -98,7 +98,7 @@ struct SnapshotTests {
         #expect(fixture.journal.needsSnapshot(liveBytes: fixture.journal.status.bytesOnDisk / 2 - 1))
         #expect(!fixture.journal.needsSnapshot(liveBytes: fixture.journal.status.bytesOnDisk / 2 + 1))
         #expect(!fixture.journal.needsSnapshot(liveBytes: .max))
-        _ = fixture.journal.beginSnapshot()
+        _ = fixture.journal.tryBeginSnapshot()
         #expect(!fixture.journal.needsSnapshot(liveBytes: 0))
         fixture.append(bytes: 6000)
         fixture.journal.endSnapshot()
@@ -126,7 +126,7 @@ struct SnapshotTests {
         var peakBytes = 0
         for _ in 0..<2000 {
             fixture.append(bytes: 100)
-            if fixture.journal.needsSnapshot(liveBytes: 20 * 120), fixture.journal.beginSnapshot() {
+            if fixture.journal.needsSnapshot(liveBytes: 20 * 120), fixture.journal.tryBeginSnapshot() {
                 for _ in 0..<20 { fixture.append(bytes: 100) }
                 fixture.journal.endSnapshot()
             }

@@ -162,7 +162,7 @@ struct Workload {
                 _ = journal.append(TestRecord.state(through: through, part: part, of: 3).bytes)
                 pendingSnapshotState = part == 2 ? nil : (through, part + 1)
                 if part == 2 { journal.endSnapshot() }
-            } else if turn % snapshotPeriod == 3, journal.beginSnapshot() {
+            } else if turn % snapshotPeriod == 3, journal.tryBeginSnapshot() {
                 pendingSnapshotState = (result.appended, 0)
             }
             switch UInt8.random(in: 0..<4, using: &generator) {

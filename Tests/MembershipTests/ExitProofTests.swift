@@ -95,7 +95,7 @@ import Testing
         var rig = GossipRig(peers: ["b", "c", "d", "e"])
         for step in row.steps { _ = Self.apply(step, &rig) }
         #expect(rig.state("b") == row.state)
-        #expect(rig.machine.member(name("b"))?.isExitProven == row.isProven)
+        #expect(rig.machine.member(named: name("b"))?.isExitProven == row.isProven)
         let pendingEvidence = rig.machine.evidence.filter { $0.subject == id("b") }
         #expect(pendingEvidence.isEmpty || !row.isProven)
     }
@@ -119,7 +119,7 @@ import Testing
         var rig = GossipRig(peers: ["b", "c"])
         for step in row.steps { _ = Self.apply(step, &rig) }
         #expect(rig.state("b") == row.state)
-        #expect(rig.machine.member(name("b"))?.isExitProven == row.isProven)
+        #expect(rig.machine.member(named: name("b"))?.isExitProven == row.isProven)
     }
 
     @Test func exitProofIsGossipedImmediately() {
@@ -161,7 +161,7 @@ import Testing
         var rig = GossipRig(peers: ["b", "c", "d", "e"])
         let effects = rig.receiveRumors([dead("b", by: "c", proof: true)], from: "d")
         #expect(effects.changes == [MemberChange(id: id("b"), previousState: .alive, state: .dead)])
-        #expect(rig.machine.member(name("b"))?.isExitProven == true)
+        #expect(rig.machine.member(named: name("b"))?.isExitProven == true)
         #expect(effects.allRumors.contains(dead("b", by: "c", proof: true)))
         #expect(rig.receiveRumors([dead("b", by: "d", proof: true)], from: "d") == [])
     }
@@ -174,7 +174,7 @@ import Testing
         let rumor = byRumor ? dead("b", by: "c", proof: true) : suspect("b", by: "c", proof: true)
         let effects = rig.receiveRumors([rumor], from: "c")
         #expect(effects.changes == [MemberChange(id: id("b"), previousState: .dead, state: .dead)])
-        #expect(rig.machine.member(name("b"))?.isExitProven == true)
+        #expect(rig.machine.member(named: name("b"))?.isExitProven == true)
         #expect(effects.allRumors.contains(dead("b", by: byRumor ? "c" : "a", proof: true)))
     }
 
@@ -192,13 +192,13 @@ import Testing
         var rig = GossipRig(peers: ["b", "c", "d"])
         _ = rig.handle(.exitProof(id("b")))
         _ = rig.receiveRumors([suspect("b", by: "c", proof: true)], from: "c")
-        let records = rig.machine.fullState()
+        let records = rig.machine.membersForPushPull()
         var known = GossipRig(peers: ["b", "c", "d"])
         var fresh = GossipRig(peers: ["d"])
         _ = known.handle(.merge(records, from: id("d")))
         _ = fresh.handle(.merge(records, from: id("d")))
         for machine in [known.machine, fresh.machine] {
-            let record = try #require(machine.member(name("b")))
+            let record = try #require(machine.member(named: name("b")))
             #expect(record.state == .dead && record.isExitProven)
         }
     }
@@ -210,7 +210,7 @@ import Testing
         _ = rig.handle(.exitProof(id("c")))
         for text in ["b", "c"] {
             #expect(rig.state(text) == .dead)
-            #expect(rig.machine.member(name(text))?.isExitProven == true)
+            #expect(rig.machine.member(named: name(text))?.isExitProven == true)
         }
     }
 
@@ -223,7 +223,7 @@ import Testing
         #expect(rig.state("b") == .suspect)
         _ = rig.run(for: .milliseconds(1), acking: ["c"])
         #expect(rig.state("b") == .dead)
-        #expect(rig.machine.member(name("b"))?.isExitProven == false)
+        #expect(rig.machine.member(named: name("b"))?.isExitProven == false)
     }
 
     @Test func rumoredProofResendsPingInFlight() throws {
@@ -288,7 +288,7 @@ import Testing
         #expect(rig.machine.evidence.isEmpty)
         _ = rig.receiveRumors([suspect("b", by: "c", proof: true)], from: "c")
         #expect(rig.state("b") == .alive)
-        #expect(rig.machine.member(name("b"))?.isExitProven == false)
+        #expect(rig.machine.member(named: name("b"))?.isExitProven == false)
     }
 
     @Test func evidenceIsBounded() {

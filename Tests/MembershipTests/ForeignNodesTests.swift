@@ -27,7 +27,7 @@ import Testing
     @Test func foreignNodeAtMemberAddressDoesNotReplaceMember() {
         var rig = Self.makeClusterMember()
         _ = rig.receive(.gossip, [alive("b", generation: 11)], from: "b", generation: 11, cluster: 6)
-        #expect(rig.machine.member(name("b"))?.id == id("b"))
+        #expect(rig.machine.member(named: name("b"))?.id == id("b"))
         var other = GossipRig()
         let greeted = other.receive(.join, [alive("b")], from: "b", cluster: 5)
         #expect(greeted == [], "a node without a cluster joins only through peers that it contacted")

@@ -100,7 +100,7 @@ struct GossipRig {
         return all
     }
 
-    func state(_ text: String) -> MemberState? { machine.member(name(text))?.state }
+    func state(_ text: String) -> MemberState? { machine.member(named: name(text))?.state }
 }
 
 extension GossipProtocol.Event {

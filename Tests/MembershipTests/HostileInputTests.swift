@@ -86,7 +86,7 @@ import Testing
             let names = rig.machine.members.map(\.id.name)
             #expect(names == Set(names).sorted())
             for suspicion in rig.machine.suspicions {
-                #expect(rig.machine.member(suspicion.subject.name)?.state == .suspect)
+                #expect(rig.machine.member(named: suspicion.subject.name)?.state == .suspect)
             }
             for record in rig.machine.members where record.state.isLiving { #expect(!record.isExitProven) }
             #expect(

@@ -79,7 +79,7 @@ import Testing
         #expect(rig.machine.rejectedMembers == 45)
         // A newer generation replaces the older one even in a full table.
         _ = rig.receiveRumors([alive("n7", generation: 11)], from: "n7", generation: 11)
-        #expect(rig.machine.member(name("n7"))?.id == id("n7", 11))
+        #expect(rig.machine.member(named: name("n7"))?.id == id("n7", 11))
         _ = rig.receiveRumors([dead("n7", generation: 11)], from: "n8")
         _ = rig.receiveRumors([alive("late")], from: "late")
         #expect(rig.state("late") == .alive)
@@ -152,7 +152,7 @@ import Testing
         #expect(rig.machine.incarnation == Incarnation(1))
         // Members that are already dead or departed when first seen are listed, but produce no change event.
         #expect(!effects.changes.contains { $0.id == id("g") || $0.id == id("h") })
-        #expect(rig.machine.member(name("g"))?.since == Instant(nanoseconds: 500_000_000))
+        #expect(rig.machine.member(named: name("g"))?.since == Instant(nanoseconds: 500_000_000))
     }
 
     @Test func mergeAdoptsOnlyMoreRecentLoad() {
@@ -167,7 +167,7 @@ import Testing
                 == false)
         rig.now += .milliseconds(50)
         #expect(rig.handle(.merge([remoteRecord], from: id("b"))).contains(.loadChanged(id("c"), load, viewNumber: 2)))
-        #expect(rig.machine.member(name("c"))?.reportedAt == rig.now)
+        #expect(rig.machine.member(named: name("c"))?.reportedAt == rig.now)
     }
 
     @Test func mergeFromDeadMemberIsIgnored() {
@@ -195,7 +195,7 @@ import Testing
         _ = rig.handle(.merge([old, recent, future], from: id("b")))
         #expect(rig.state("x") == nil)
         #expect(rig.state("y") == .dead)
-        #expect(rig.machine.member(name("z"))?.since == rig.now)
+        #expect(rig.machine.member(named: name("z"))?.since == rig.now)
         for _ in 0..<20 {
             rig.now += .seconds(30)
             _ = rig.handle(.tick)
@@ -221,7 +221,7 @@ import Testing
         #expect(rig.receive(.ping(sequence: 1, target: id("a")), from: "b") == [])
         #expect(rig.handle(.tick) == [])
         #expect(rig.handle(.viewChanged(number: 3)) == [])
-        #expect(rig.machine.member(name("a"))?.state == .left)
+        #expect(rig.machine.member(named: name("a"))?.state == .left)
     }
 
     @Test func loneNodeLeavesImmediately() {

@@ -6,20 +6,20 @@ import Testing
 @Suite struct LocalHealthTests {
     @Test func scoreStaysWithinBounds() {
         var health = LocalHealth(levels: 8)
-        health.improve()
+        health.improveScore()
         #expect(health.score == 0)
-        health.worsen(by: 3)
+        health.worsenScore(by: 3)
         #expect(health.score == 3)
-        health.improve()
+        health.improveScore()
         #expect(health.score == 2)
-        health.worsen(by: 100)
+        health.worsenScore(by: 100)
         #expect(health.score == 7)
     }
 
     @Test func durationsScaleByScorePlusOne() {
         var health = LocalHealth(levels: 8)
         #expect(health.scaledByHealthScore(.milliseconds(200)) == .milliseconds(200))
-        health.worsen(by: 7)
+        health.worsenScore(by: 7)
         #expect(health.scaledByHealthScore(.milliseconds(200)) == .milliseconds(1600))
     }
 }

@@ -75,7 +75,7 @@ import Testing
         var rig = Self.makeRig(row.state)
         #expect(rig.state("b") == row.state)
         let effects = rig.receiveRumors([row.rumor], from: "c")
-        let record = try #require(rig.machine.member(name("b")))
+        let record = try #require(rig.machine.member(named: name("b")))
         #expect(record.state == row.result)
         #expect(record.incarnation == Incarnation(row.incarnation))
         let expected =
@@ -86,13 +86,13 @@ import Testing
     @Test(arguments: MemberState.allCases, 0..<4)
     func rumorOfOlderGenerationIsIgnored(_ state: MemberState, _ kind: Int) {
         var rig = Self.makeRig(state)
-        let before = rig.machine.member(name("b"))
+        let before = rig.machine.member(named: name("b"))
         let rumors = [
             alive("b", 99, generation: 9), suspect("b", 99, generation: 9), dead("b", 99, generation: 9),
             left("b", 99, generation: 9),
         ]
         let effects = rig.receiveRumors([rumors[kind]], from: "c")
-        #expect(rig.machine.member(name("b")) == before)
+        #expect(rig.machine.member(named: name("b")) == before)
         #expect(effects.changes.isEmpty)
         #expect(!rig.machine.queue.contains(rumors[kind]))
     }
@@ -107,7 +107,7 @@ import Testing
     func newerGenerationReplacesOlderImmediately(_ state: MemberState) throws {
         var rig = Self.makeRig(state)
         let effects = rig.receiveRumors([alive("b", 0, generation: 11)], from: "c")
-        let record = try #require(rig.machine.member(name("b")))
+        let record = try #require(rig.machine.member(named: name("b")))
         #expect(record.id == id("b", 11))
         #expect(record.state == .alive)
         #expect(record.incarnation == Incarnation(0))
@@ -123,7 +123,7 @@ import Testing
         let rumors = [suspect("b", generation: 11), dead("b", generation: 11), left("b", generation: 11)]
         let effects = rig.receiveRumors([rumors[kind]], from: "c")
         #expect(effects.changes == [MemberChange(id: id("b"), previousState: state, state: .dead)])
-        #expect(rig.machine.member(name("b"))?.id == id("b"))
+        #expect(rig.machine.member(named: name("b"))?.id == id("b"))
     }
 
     @Test func unknownMemberIsAddedOnlyByAliveRumor() {
@@ -150,10 +150,10 @@ import Testing
     @Test func changedProfileRequiresHigherIncarnation() {
         var rig = GossipRig(peers: ["b"])
         #expect(rig.receiveRumors([alive("b", 0, slots: 9)], from: "b").changes == [])
-        #expect(rig.machine.member(name("b"))?.profile.slots == 4)
+        #expect(rig.machine.member(named: name("b"))?.profile.slots == 4)
         let effects = rig.receiveRumors([alive("b", 1, slots: 9)], from: "b")
         #expect(effects.changes == [MemberChange(id: id("b"), previousState: .alive, state: .alive)])
-        #expect(rig.machine.member(name("b"))?.profile.slots == 9)
+        #expect(rig.machine.member(named: name("b"))?.profile.slots == 9)
     }
 
     @Test func higherIncarnationAloneIsGossipedWithoutChangeEvent() {
@@ -184,9 +184,9 @@ import Testing
         let joined = rig.now
         rig.now += .milliseconds(30)
         _ = rig.receiveRumors([alive("b", 1)], from: "b")
-        #expect(rig.machine.member(name("b"))?.since == joined)
+        #expect(rig.machine.member(named: name("b"))?.since == joined)
         rig.now += .milliseconds(30)
         _ = rig.receiveRumors([suspect("b", 1, by: "c")], from: "c")
-        #expect(rig.machine.member(name("b"))?.since == rig.now)
+        #expect(rig.machine.member(named: name("b"))?.since == rig.now)
     }
 }

@@ -6,7 +6,7 @@ import Testing
 @Suite struct ProbeTimingTests {
     static func makeEstimator(_ samples: [Int64]) -> RoundTripEstimator {
         var roundTrip = RoundTripEstimator()
-        for sample in samples { _ = roundTrip.addSample(.milliseconds(sample)) }
+        for sample in samples { _ = roundTrip.addSampleAndCheckMedianChanged(.milliseconds(sample)) }
         return roundTrip
     }
 
@@ -24,10 +24,10 @@ import Testing
 
     @Test func addingSampleReportsWhetherMedianChanged() {
         var roundTrip = RoundTripEstimator()
-        let medianChanged = [3, 3, 9, 1, 4].map { roundTrip.addSample(.milliseconds($0)) }
+        let medianChanged = [3, 3, 9, 1, 4].map { roundTrip.addSampleAndCheckMedianChanged(.milliseconds($0)) }
         // The sorted samples are: 3; 3 3; 3 3 9; 1 3 3 9; 1 3 3 4 9.
         #expect(medianChanged == [true, false, false, false, false])
-        let rising = roundTrip.addSample(.milliseconds(9))
+        let rising = roundTrip.addSampleAndCheckMedianChanged(.milliseconds(9))
         #expect(rising)
     }
 

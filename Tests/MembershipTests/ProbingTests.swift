@@ -235,7 +235,7 @@ import Testing
 
     @Test func ackImprovesHealthAndPoorHealthExtendsTimeouts() throws {
         var rig = GossipRig(peers: ["b", "c"])
-        rig.machine.pacing.health.worsen(by: 3)
+        rig.machine.pacing.health.worsenScore(by: 3)
         let sequence = try #require(rig.handle(.connectionLost(id("b"))).pings(to: "b").first)
         let early = rig.run(for: .milliseconds(319))
         #expect(early.pingRequests.isEmpty)
@@ -350,8 +350,8 @@ import Testing
         #expect(
             rig.receive(.gossip, from: "b", load: load, view: 4) == [.loadChanged(id("b"), load, viewNumber: 4)])
         #expect(rig.receive(.gossip, from: "b", load: load, view: 4) == [])
-        #expect(rig.machine.member(name("b"))?.load == load)
-        #expect(rig.machine.member(name("b"))?.reportedAt == rig.now)
+        #expect(rig.machine.member(named: name("b"))?.load == load)
+        #expect(rig.machine.member(named: name("b"))?.reportedAt == rig.now)
         _ = rig.handle(.loadChanged(load))
         _ = rig.handle(.viewChanged(number: 8))
         let sent = rig.run(for: .milliseconds(400), acking: ["b"]).sent

@@ -60,7 +60,7 @@ import Testing
         let effects = rig.receiveRumors([deathRumor], from: "b")
         #expect(effects.contains(.declaredDead(by: id("b"))))
         #expect(!rig.receiveRumors([deathRumor], from: "c").contains(.declaredDead(by: id("c"))))
-        #expect(rig.machine.member(name("a"))?.state == .alive)
+        #expect(rig.machine.member(named: name("a"))?.state == .alive)
     }
 
     @Test func deathRumorAboutOlderGenerationIsIgnored() {
@@ -161,7 +161,7 @@ import Testing
         _ = rig.receiveRumors([alive("b", 0, generation: 11)], from: "b", generation: 11)
         let effects = rig.receive(.join, [alive("b", 7)], from: "b", generation: 10)
         #expect(effects.rumors(to: "b").first == alive("b", 0, generation: 11))
-        #expect(rig.machine.member(name("b"))?.id == id("b", 11))
+        #expect(rig.machine.member(named: name("b"))?.id == id("b", 11))
     }
 
     /// The arguments are the local view number, the peer's view number, and whether the local node (the smaller name)

@@ -29,16 +29,17 @@ import Testing
         var queue = RumorQueue()
         for member in ["b", "c", "d"] { queue.enqueue(left(member)) }
         let size = left("b").encodedBytes
-        #expect(queue.selectRumors(fitting: 2 * size, retransmitLimit: 9) == [left("d"), left("c")])
-        #expect(queue.selectRumors(fitting: 2 * size, retransmitLimit: 9) == [left("b"), left("d")])
+        #expect(queue.takeRumorsToSend(maxBytes: 2 * size, retransmitLimit: 9) == [left("d"), left("c")])
+        #expect(queue.takeRumorsToSend(maxBytes: 2 * size, retransmitLimit: 9) == [left("b"), left("d")])
         queue.enqueue(left("e"))
-        #expect(queue.selectRumors(fitting: 1000, retransmitLimit: 9) == [left("e"), left("c"), left("b"), left("d")])
+        #expect(
+            queue.takeRumorsToSend(maxBytes: 1000, retransmitLimit: 9) == [left("e"), left("c"), left("b"), left("d")])
     }
 
     @Test func rumorIsDroppedAtRetransmitLimit() {
         var queue = RumorQueue()
         queue.enqueue(left("b"))
-        for _ in 0..<3 { #expect(queue.selectRumors(fitting: 1000, retransmitLimit: 3) == [left("b")]) }
+        for _ in 0..<3 { #expect(queue.takeRumorsToSend(maxBytes: 1000, retransmitLimit: 3) == [left("b")]) }
         #expect(queue.isEmpty)
     }
 
@@ -46,23 +47,23 @@ import Testing
         var queue = RumorQueue()
         queue.enqueue(left("b"))
         queue.enqueue(alive("c"))
-        #expect(queue.selectRumors(fitting: alive("c").encodedBytes - 1, retransmitLimit: 9) == [left("b")])
-        #expect(queue.selectRumors(fitting: 0, retransmitLimit: 9) == [])
-        #expect(queue.selectRumors(fitting: -5, retransmitLimit: 9) == [])
+        #expect(queue.takeRumorsToSend(maxBytes: alive("c").encodedBytes - 1, retransmitLimit: 9) == [left("b")])
+        #expect(queue.takeRumorsToSend(maxBytes: 0, retransmitLimit: 9) == [])
+        #expect(queue.takeRumorsToSend(maxBytes: -5, retransmitLimit: 9) == [])
     }
 
     @Test func excludedRumorsAreSkipped() {
         var queue = RumorQueue()
         queue.enqueue(left("b"))
         queue.enqueue(left("c"))
-        #expect(queue.selectRumors(fitting: 1000, retransmitLimit: 9, excluding: [left("c")]) == [left("b")])
+        #expect(queue.takeRumorsToSend(maxBytes: 1000, retransmitLimit: 9, excluding: [left("c")]) == [left("b")])
     }
 
     @Test func fullQueueDropsMostSentRumor() {
         var queue = RumorQueue(capacity: 2)
         queue.enqueue(left("b"))
         queue.enqueue(left("c"))
-        _ = queue.selectRumors(fitting: left("c").encodedBytes, retransmitLimit: 9)
+        _ = queue.takeRumorsToSend(maxBytes: left("c").encodedBytes, retransmitLimit: 9)
         queue.enqueue(left("d"))
         #expect(queue.rumors == [left("d"), left("b")])
     }
@@ -71,6 +72,6 @@ import Testing
         var queue = RumorQueue()
         for number in 0..<2000 { queue.enqueue(left("n\(number)")) }
         #expect(queue.count == GossipLimits.rumors)
-        #expect(queue.selectRumors(fitting: 1 << 20, retransmitLimit: 9).count == GossipMessage.maximumRumors)
+        #expect(queue.takeRumorsToSend(maxBytes: 1 << 20, retransmitLimit: 9).count == GossipMessage.maximumRumors)
     }
 }

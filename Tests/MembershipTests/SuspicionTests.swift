@@ -17,7 +17,7 @@ import Testing
         #expect(deadlineSeconds(three) == 30)
         // With c confirmations, the timeout is 30 - 28 x log(c + 1) / log(4) seconds: 16, 7.81 and 2.
         for (accuser, expected) in [("d", 16.0), ("e", 7.81), ("f", 2.0)] {
-            let isCounted = three.confirm(by: name(accuser), at: .zero)
+            let isCounted = three.addConfirmationIfNew(from: name(accuser), at: .zero)
             #expect(isCounted)
             #expect(abs(deadlineSeconds(three) - expected) < 0.001 + 0.001 * expected)
         }
@@ -25,16 +25,16 @@ import Testing
 
     @Test func eachAccuserCountsOnce() {
         var two = makeSuspicion(needed: 2)
-        let first = two.confirm(by: name("c"), at: .zero)
-        let second = two.confirm(by: name("d"), at: .zero)
-        let repeated = two.confirm(by: name("d"), at: .zero)
+        let first = two.addConfirmationIfNew(from: name("c"), at: .zero)
+        let second = two.addConfirmationIfNew(from: name("d"), at: .zero)
+        let repeated = two.addConfirmationIfNew(from: name("d"), at: .zero)
         #expect([first, second, repeated] == [false, true, false])
         #expect(two.confirmations == 1)
     }
 
     @Test func surplusAccusersAreIgnored() {
         var two = makeSuspicion(needed: 2)
-        let counted = ["d", "e", "f"].map { two.confirm(by: name($0), at: .zero) }
+        let counted = ["d", "e", "f"].map { two.addConfirmationIfNew(from: name($0), at: .zero) }
         #expect(counted == [true, true, false])
         #expect(two.accusers.count == 3)
         #expect(deadlineSeconds(two) == 2)
@@ -53,7 +53,7 @@ import Testing
     func lateConfirmationLeavesOneProbeDuration(_ seconds: Double, _ deadline: Double) {
         let now = Instant(nanoseconds: Int64(seconds * 1e9))
         var confirmed = makeSuspicion(needed: 1)
-        let isCounted = confirmed.confirm(by: name("d"), at: now)
+        let isCounted = confirmed.addConfirmationIfNew(from: name("d"), at: now)
         #expect(isCounted)
         #expect(self.deadlineSeconds(confirmed) == deadline)
         var proven = makeSuspicion(needed: 1)

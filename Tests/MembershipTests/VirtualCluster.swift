@@ -111,14 +111,14 @@ struct VirtualCluster {
     // MARK: Queries
 
     func state(of index: Int, at observer: Int) -> MemberState? {
-        guard let record = nodes[observer].machine.member(name(Self.nodeName(index))),
+        guard let record = nodes[observer].machine.member(named: name(Self.nodeName(index))),
             record.id.generation.rawValue == nodes[index].generation
         else { return nil }
         return record.state
     }
 
     func isExitProven(of index: Int, at observer: Int) -> Bool {
-        nodes[observer].machine.member(name(Self.nodeName(index)))?.isExitProven == true
+        nodes[observer].machine.member(named: name(Self.nodeName(index)))?.isExitProven == true
     }
 
     /// Returns whether every node in `group` sees exactly the nodes of the group as members, all of them alive.
@@ -223,8 +223,9 @@ struct VirtualCluster {
             else { return }
             let mine = nodes[index].machine
             let theirs = nodes[other].machine
-            schedule(.event(.merge(mine.fullState(), from: mine.myself)), to: other, after: .milliseconds(1))
-            schedule(.event(.merge(theirs.fullState(), from: theirs.myself)), to: index, after: .milliseconds(2))
+            schedule(.event(.merge(mine.membersForPushPull(), from: mine.myself)), to: other, after: .milliseconds(1))
+            schedule(
+                .event(.merge(theirs.membersForPushPull(), from: theirs.myself)), to: index, after: .milliseconds(2))
         case .declaredDead:
             memberChangeCount += 1
             nodes[index].generation += 1

@@ -24,15 +24,15 @@ import Testing
     /// Returns a backup file that consists of two pages.
     private func backupFile() throws -> [UInt8] {
         var first = writer()
-        first.add(try #require(BackupSetting(.queue("mail", [.weight(2)]))))
+        first.writeSetting(try #require(BackupSetting(.queue("mail", [.weight(2)]))))
         let page = first.finishPage(isLast: false)
         var second = BackupWriter(try ExportPageCursor(try #require(page.next)), epoch: .zero)
-        second.add(.task(record(due: Instant(nanoseconds: 500))), of: LedgerID(3))
+        second.writeLedgerEntry(.task(record(due: Instant(nanoseconds: 500))), of: LedgerID(3))
         return page.lines + second.finishPage(isLast: true).lines
     }
 
     @Test func timesAreConvertedThroughTheWallClock() throws {
-        let lines = try BackupLines(try backupFile(), epoch: Instant(nanoseconds: -200))
+        let lines = try BackupLines(try backupFile(), unixEpoch: Instant(nanoseconds: -200))
         #expect(lines.items.map(\.entry) == [.task(record(due: Instant(nanoseconds: 300)))])
         #expect(lines.items.map(\.ledger) == [LedgerID(3)] && lines.settings.map(\.name) == ["mail"])
     }
@@ -43,7 +43,7 @@ import Testing
         let task = BackupEntry.task(
             TaskRecord(Acceptance(id: id, spec: spec, enqueuedAt: .zero, due: nil, expires: nil)))
         var current = writer()
-        current.add(task, of: LedgerID(1))
+        current.writeLedgerEntry(task, of: LedgerID(1))
         #expect(current.cursor.counts.tasks == 0)
         var data = ByteWriter(now: .zero, reserving: 256)
         data.writeUInt16(Format.current)
@@ -51,7 +51,7 @@ import Testing
         data.writeLedgerID(LedgerID(1))
         data.writeBackupEntry(task)
         let line = #"{"kind":"task","data":"\#(Data(data.checksummed).base64EncodedString())"}"#
-        let lines = try BackupLines(Array(line.utf8), epoch: .zero)
+        let lines = try BackupLines(Array(line.utf8), unixEpoch: .zero)
         #expect(lines.items.isEmpty && lines.skippedTasks == 1)
     }
 
@@ -64,7 +64,7 @@ import Testing
         (task.due, task.result) = (nil, .detached(DetachedResult(byteCount: 1, checksum: 0, holders: [])))
         func page(_ count: Int) -> (bytes: Int, missing: UInt64) {
             var writer = self.writer()
-            writer.add(.task(task), of: LedgerID(1), result: Array(repeating: 0x31, count: count))
+            writer.writeLedgerEntry(.task(task), of: LedgerID(1), largeResult: Array(repeating: 0x31, count: count))
             return (writer.finishPage(isLast: false).lines.count, writer.cursor.counts.missingResults)
         }
         let (bytes, missing) = page(above == 0 ? Limits.bodyBytes - 5000 : Limits.resultBytes)
@@ -73,10 +73,10 @@ import Testing
 
     @Test func fuzzedLinesAreRejectedOrUnchanged() async throws {
         let whole = try backupFile()
-        let entries = try BackupLines(whole, epoch: .zero).items.map(\.entry)
+        let entries = try BackupLines(whole, unixEpoch: .zero).items.map(\.entry)
         var mutator = Mutator([whole] + whole.split(separator: 0x0A).map { Array($0) })
         _ = await mutator.run(500) { bytes in
-            guard let lines = try? BackupLines(bytes, epoch: .zero) else { return false }
+            guard let lines = try? BackupLines(bytes, unixEpoch: .zero) else { return false }
             #expect(lines.items.allSatisfy { entries.contains($0.entry) })
             return true
         }

@@ -24,7 +24,7 @@ import Testing
             clocks.recordSample(
                 peerTime: theirs, from: try Self.name(name), localTime: mine, roundTrip: .zero, voters: voters)
         }
-        let warning = clocks.warning(for: try Self.name("m"))
+        let warning = clocks.skewWarning(forLocalNode: try Self.name("m"))
         #expect(warning?.prefix { $0 != "," } == expectedWarning.map { $0[...] })
     }
 

@@ -28,11 +28,11 @@ import Testing
     @Test func attemptIsEitherStartedOnceOrReleased() {
         let started = AttemptStart()
         #expect(started.time == nil)
-        #expect(started.markStarted(at: Self.instant(5)))
+        #expect(started.tryMarkStarted(at: Self.instant(5)))
         #expect(started.time == Self.instant(5))
-        #expect(!started.markReleased() && !started.markStarted(at: Self.instant(6)))
+        #expect(!started.tryMarkReleased() && !started.tryMarkStarted(at: Self.instant(6)))
         let other = AttemptStart()
-        #expect(other.markReleased() && !other.markStarted(at: Self.instant(5)))
+        #expect(other.tryMarkReleased() && !other.tryMarkStarted(at: Self.instant(5)))
         #expect(other.time == nil)
     }
 }

@@ -24,17 +24,17 @@ import Testing
         try await Self.withTemporaryDirectory { directory in
             let (done, unfinished) = (Self.digest("done"), Self.digest("left"))
             let before = CrashSuspects(in: directory, logger: Logger(label: "test"))
-            let index = await before.recordTaskStart(done)
+            let index = await before.recordTaskStart(digest: done)
             #expect(index != nil)
-            before.recordTaskEnd(index)
-            #expect(await before.recordTaskStart(unfinished) != nil)
-            #expect(!before.contains(unfinished))
+            before.recordTaskEnd(wordIndex: index)
+            #expect(await before.recordTaskStart(digest: unfinished) != nil)
+            #expect(!before.isSuspect(taskDigest: unfinished))
             let after = CrashSuspects(in: directory, logger: Logger(label: "test"))
-            #expect(after.contains(unfinished) && !after.contains(done))
-            after.remove(unfinished)
-            #expect(!after.contains(unfinished))
+            #expect(after.isSuspect(taskDigest: unfinished) && !after.isSuspect(taskDigest: done))
+            after.clearSuspect(taskDigest: unfinished)
+            #expect(!after.isSuspect(taskDigest: unfinished))
             #expect(
-                !CrashSuspects(in: directory, logger: Logger(label: "test")).contains(unfinished),
+                !CrashSuspects(in: directory, logger: Logger(label: "test")).isSuspect(taskDigest: unfinished),
                 "the task did not run on that node")
         }
     }
@@ -45,24 +45,25 @@ import Testing
         let suspects = CrashSuspects(in: nil, logger: Logger(label: "test"))
         func isSuspect(after event: (inout CrashInvestigations) -> Void) -> Bool {
             suspects.updateInvestigations(event)
-            return suspects.contains(Self.digest("any"))
+            return suspects.isSuspect(taskDigest: Self.digest("any"))
         }
         #expect(
             !isSuspect { $0.recordReport(about: crashed, from: early) },
             "only a link between two other nodes may have failed")
-        #expect(isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) })
+        #expect(isSuspect { $0.recordLostLink(to: crashed, awaitingReportsFrom: [local, early, late]) })
         #expect(isSuspect { $0.recordReport(about: crashed, from: local) })
         #expect(!isSuspect { $0.recordReport(about: crashed, from: late) })
         #expect(
-            !isSuspect { $0.recordLostLink(crashed, awaiting: [local, early, late]) },
+            !isSuspect { $0.recordLostLink(to: crashed, awaitingReportsFrom: [local, early, late]) },
             "a second lost link does not start another investigation")
 
-        suspects.updateInvestigations { $0.remove(crashed) }
-        #expect(isSuspect { $0.recordLostLink(crashed, awaiting: [late]) })
+        suspects.updateInvestigations { $0.removeInvestigation(of: crashed) }
+        #expect(isSuspect { $0.recordLostLink(to: crashed, awaitingReportsFrom: [late]) })
         #expect(
-            !isSuspect { $0.recordLostLink(late, awaiting: []) }, "a node that has also exited sends no crash report")
-        #expect(isSuspect { $0.recordLostLink(early, awaiting: [local]) })
-        #expect(!isSuspect { $0.remove(early) })
+            !isSuspect { $0.recordLostLink(to: late, awaitingReportsFrom: []) },
+            "a node that has also exited sends no crash report")
+        #expect(isSuspect { $0.recordLostLink(to: early, awaitingReportsFrom: [local]) })
+        #expect(!isSuspect { $0.removeInvestigation(of: early) })
     }
 
     @Test func concurrentStartsGetDistinctEntries() async throws {
@@ -73,15 +74,15 @@ import Testing
                     group.addTask {
                         for _ in 0..<100 {
                             var indices: [Int?] = []
-                            for _ in 0..<16 { indices.append(await file.recordTaskStart(7)) }
+                            for _ in 0..<16 { indices.append(await file.recordTaskStart(digest: 7)) }
                             #expect(Set(indices).count == 16 && !indices.contains(nil))
-                            for case let index? in indices { file.recordTaskEnd(index) }
+                            for case let index? in indices { file.recordTaskEnd(wordIndex: index) }
                         }
                     }
                 }
             }
             // Writes happen in order, so this call waits for the earlier writes that cleared the entries.
-            _ = await file.recordTaskStart(8)
+            _ = await file.recordTaskStart(digest: 8)
             #expect(try InFlightFile(in: directory).interruptedTasks == [8])
         }
     }

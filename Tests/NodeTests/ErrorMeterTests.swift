@@ -28,11 +28,11 @@ import Testing
         var meter = ErrorMeter()
         for minute in 1...61 { Self.recordFailure(Self.record(minute), minute: minute, in: &meter) }
         Self.recordFailure(Self.record(0, queue: "other"), minute: 61, in: &meter)
-        let groups = meter.recentGroups(at: Timestamp(milliseconds: 61 * 60_000), queue: "default", taskType: nil)
+        let groups = meter.recentErrorGroups(at: Timestamp(milliseconds: 61 * 60_000), queue: "default", taskType: nil)
         let group = try #require(groups.first)
         #expect(groups.count == 1 && group.attempts == 61 && group.first.milliseconds == 60_000)
         #expect(group.minutes.keys.sorted() == Array(2...61) && group.cause == "no account 61")
-        #expect(meter.recentGroups(at: Timestamp(milliseconds: 121 * 60_000), queue: nil, taskType: nil).isEmpty)
+        #expect(meter.recentErrorGroups(at: Timestamp(milliseconds: 121 * 60_000), queue: nil, taskType: nil).isEmpty)
     }
 
     @Test(arguments: [Limits.errorGroups, Limits.errorGroups + 1]) func errorGroupsAreBoundedAndRoundTrip(count: Int)
@@ -50,7 +50,7 @@ import Testing
             group.failed = 1
             groups.add(group)
         }
-        let kept = meter.recentGroups(at: Timestamp(milliseconds: 0), queue: nil, taskType: nil)
+        let kept = meter.recentErrorGroups(at: Timestamp(milliseconds: 0), queue: nil, taskType: nil)
         #expect(kept.count <= Limits.errorGroups && kept.contains { $0.taskType == "t\(count)" })
         #expect(groups.groups.count == Limits.errorGroups && groups.ungrouped == UInt64(count - Limits.errorGroups))
         let codec = Codec<ErrorsReply>.errorsReply
@@ -61,11 +61,11 @@ import Testing
     @Test func onlyRecentRetriesAreTracked() {
         var tracker = RetryTracker()
         for number in 0...Limits.trackedRetries {
-            tracker.trackTasks([Self.record(number).id], inRetry: UInt64(number))
+            tracker.trackTasks([Self.record(number).id], inBulkRetry: UInt64(number))
         }
-        #expect(tracker.taskCounts(inRetry: 0) { _ in true }.total == 0)
-        #expect(tracker.taskCounts(inRetry: 1) { _ in true }.total == 1)
-        #expect(tracker.taskCounts(inRetry: 1) { _ in false }.total == 0)
+        #expect(tracker.taskCounts(inBulkRetry: 0) { _ in true }.total == 0)
+        #expect(tracker.taskCounts(inBulkRetry: 1) { _ in true }.total == 1)
+        #expect(tracker.taskCounts(inBulkRetry: 1) { _ in false }.total == 0)
     }
 
     @Test(arguments: ["", "-", "1", "1-", "01-2", "A-2", "a-+2", "a--2", "a-4294967296"])

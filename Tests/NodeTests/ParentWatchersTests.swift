@@ -21,9 +21,9 @@ import Testing
         for number in 1...3 as ClosedRange<UInt64> {
             watchers.add(Self.names[0], of: Self.task(number), in: LedgerID(UInt32(number)))
         }
-        #expect(watchers.retainWatchers(ofLedgers: [LedgerID(1), LedgerID(3)]) != nil)
+        #expect(watchers.takeWatchers(exceptOfLedgers: [LedgerID(1), LedgerID(3)]) != nil)
         #expect((1...3).map { watchers.isWatched(Self.task($0)) } == [true, false, true])
-        #expect(watchers.retainWatchers(ofLedgers: [LedgerID(1), LedgerID(3)]) == nil)
+        #expect(watchers.takeWatchers(exceptOfLedgers: [LedgerID(1), LedgerID(3)]) == nil)
     }
 
     @Test func watchedTasksAreBounded() {

@@ -37,22 +37,22 @@ import Testing
     /// The shares of all owners together must leave free space on the nodes that store the replicas.
     @Test func capacityIsSharedAmongOwners() {
         let capacity = Self.makeCapacity(0, freeBytes: 16 << 30)
-        #expect(capacity.fileQuota(copies: 2, isArchived: true).bytes == 3 << 30)
-        #expect(capacity.fileQuota(copies: 3, isArchived: true).count == 25_000)
+        #expect(capacity.fileQuota(replicaCount: 2, isAlsoInRegistry: true).bytes == 3 << 30)
+        #expect(capacity.fileQuota(replicaCount: 3, isAlsoInRegistry: true).count == 25_000)
     }
 
     @Test func shrinkingDiskDoesNotEvictUnarchivedResults() {
         var capacity = Self.makeCapacity(0, freeBytes: 16 << 30)
         capacity.recordFreeBytes(0)
-        #expect(capacity.fileQuota(copies: 1, isArchived: true).bytes == 0)
-        #expect(capacity.fileQuota(copies: 1, isArchived: false).bytes == 6 << 30)
+        #expect(capacity.fileQuota(replicaCount: 1, isAlsoInRegistry: true).bytes == 0)
+        #expect(capacity.fileQuota(replicaCount: 1, isAlsoInRegistry: false).bytes == 6 << 30)
     }
 
     /// Without a registry, the files are the only copies of these results.
     @Test func startingOnAFullDiskEvictsNoResults() {
         var capacity = Self.makeCapacity(100 << 20, freeBytes: 0)
-        #expect(capacity.fileQuota(copies: 2, isArchived: false).bytes >= 100 << 20)
+        #expect(capacity.fileQuota(replicaCount: 2, isAlsoInRegistry: false).bytes >= 100 << 20)
         capacity.recordFreeBytes(1500 << 20)
-        #expect(capacity.fileQuota(copies: 2, isArchived: false).bytes == 300 << 20)
+        #expect(capacity.fileQuota(replicaCount: 2, isAlsoInRegistry: false).bytes == 300 << 20)
     }
 }

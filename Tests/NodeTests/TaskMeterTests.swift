@@ -23,7 +23,7 @@ import Testing
 
     /// Returns the queue's metrics after `events`, where `record` is the resulting state of the task.
     private func queueMetrics(_ events: [LedgerEvent], _ record: TaskRecord) throws -> TaskMeter.Queue {
-        var meter = TaskMeter(limit: 50)
+        var meter = TaskMeter(maxMeteredQueues: 50)
         meter.countTaskEvents(in: Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
         return try #require(meter.queues.first { $0.name == record.spec.queue })
     }
@@ -31,7 +31,7 @@ import Testing
     private func time(_ milliseconds: Int64) -> Timestamp { Timestamp(milliseconds: milliseconds) }
 
     @Test func queuesOverTheLimitShareTheOtherSeries() {
-        var meter = TaskMeter(limit: 50)
+        var meter = TaskMeter(maxMeteredQueues: 50)
         for round in 0..<2 {
             let events = (0..<1000).map { number in
                 LedgerEvent.accepted(
@@ -45,7 +45,7 @@ import Testing
     }
 
     @Test func queueIdleForADayYieldsItsSeries() {
-        var meter = TaskMeter(limit: 3)
+        var meter = TaskMeter(maxMeteredQueues: 3)
         func accept(_ queue: String, _ hours: Int64) {
             meter.countTaskEvents(
                 in: Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours)
@@ -63,12 +63,12 @@ import Testing
         #expect(meter.queues.map(\.accepted) == [1, 1, 2, 1])
         // A queue that only has settings does not displace a queue that has had tasks.
         meter.advance(to: Self.now + .seconds(3600 * 100))
-        #expect(meter.queueIndex(of: "b", isUsed: false) == 0)
-        #expect(meter.queueIndex(of: "b") == 2)
+        #expect(meter.counterIndex(ofQueue: "b", hasTasks: false) == 0)
+        #expect(meter.counterIndex(ofQueue: "b") == 2)
     }
 
     @Test func queueNamedOtherUsesTheOverflowSeries() {
-        var meter = TaskMeter(limit: 0)
+        var meter = TaskMeter(maxMeteredQueues: 0)
         meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
         #expect(meter.queues.map(\.name) == ["other"])
         #expect(meter.queues[0].accepted == 1)

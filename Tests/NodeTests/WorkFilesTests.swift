@@ -30,8 +30,9 @@ import Testing
     /// Scans twice, an hour apart, because the wall clock is trusted only after it has been stable.
     private func runCleanup(_ work: WorkFiles, _ now: Date) {
         for hours in [1, 0] as [Int64] {
-            work.deleteExpiredFilesAndMeasure(
-                at: now - Double(hours) * 3600, .zero + .seconds(Int64(now.timeIntervalSince1970) - hours * 3600))
+            work.deleteExpiredFilesAndMeasureUsage(
+                at: now - Double(hours) * 3600,
+                monotonicTime: .zero + .seconds(Int64(now.timeIntervalSince1970) - hours * 3600))
         }
     }
 
@@ -47,7 +48,8 @@ import Testing
             "outbox/.\(Self.task).1.2.3.node-1.tmp": 0.9,
         ]
         try withDirectory(files) { directory, now in
-            let work = WorkFiles(directory.path, age: .seconds(30 * 86_400), logger: Logger(label: "test"))
+            let work = WorkFiles(
+                directory: directory.path, retention: .seconds(30 * 86_400), logger: Logger(label: "test"))
             runCleanup(work, now)
             let names = try names(directory)
             #expect(
@@ -63,7 +65,8 @@ import Testing
     /// An upgrade must not delete existing files immediately.
     @Test func preexistingFilesGetAFullRetentionPeriod() throws {
         try withDirectory(["images/\(Self.task).png": 400]) { directory, now in
-            let work = WorkFiles(directory.path, age: .seconds(30 * 86_400), logger: Logger(label: "test"))
+            let work = WorkFiles(
+                directory: directory.path, retention: .seconds(30 * 86_400), logger: Logger(label: "test"))
             for (days, exists) in [(0, true), (29, true), (31, false)] {
                 runCleanup(work, now + Double(days) * Self.day)
                 let names = try names(directory)
@@ -74,7 +77,7 @@ import Testing
 
     @Test func withoutMaxAgeOnlyTemporaryFilesAreRemoved() throws {
         try withDirectory(["images/\(Self.task).png": 4000, "images/.\(Self.task).1.2.3.n.tmp": 2]) { directory, now in
-            let work = WorkFiles(directory.path, age: nil, logger: Logger(label: "test"))
+            let work = WorkFiles(directory: directory.path, retention: nil, logger: Logger(label: "test"))
             runCleanup(work, now)
             let names = try names(directory)
             #expect(names == ["images/\(Self.task).png"])
@@ -83,12 +86,14 @@ import Testing
 
     @Test func clockJumpDoesNotExpireFilesImmediately() throws {
         try withDirectory([".removal-since": 90, "images/\(Self.task).png": 1]) { directory, now in
-            let work = WorkFiles(directory.path, age: .seconds(30 * 86_400), logger: Logger(label: "test"))
+            let work = WorkFiles(
+                directory: directory.path, retention: .seconds(30 * 86_400), logger: Logger(label: "test"))
             runCleanup(work, now)
             let instant = Instant.zero + .seconds(Int64(now.timeIntervalSince1970))
             for (minutes, exists) in [(10, true), (60, true), (70, false)] {
-                work.deleteExpiredFilesAndMeasure(
-                    at: now + 60 * Double(minutes) + 100 * Self.day, instant + .seconds(Int64(60 * minutes)))
+                work.deleteExpiredFilesAndMeasureUsage(
+                    at: now + 60 * Double(minutes) + 100 * Self.day,
+                    monotonicTime: instant + .seconds(Int64(60 * minutes)))
                 let names = try names(directory)
                 #expect((names.count == 2) == exists, "after \(minutes) minutes")
             }

@@ -6,7 +6,7 @@ import Testing
 @Suite struct FrameParserTests {
     static func encodeFrame(_ kind: FrameKind, number: UInt32, _ frame: Frame) -> [UInt8] {
         var bytes: [UInt8] = []
-        bytes.write(kind, number: number, frame)
+        bytes.appendEncodedFrame(kind: kind, requestNumber: number, frame)
         return bytes
     }
 

@@ -62,12 +62,12 @@ import Testing
             let common = Set(range.0...range.1).intersection(other.0...other.1).max()
             let mine = try Self.makeHello("a", versions: range)
             let theirs = try Self.makeHello("b", versions: other)
-            switch mine.negotiate(with: theirs) {
+            switch mine.negotiateVersion(with: theirs) {
             case .success(let version): #expect(version == common)
             case .failure(let rejection):
                 #expect(common == nil && rejection == .versions(theirs: theirs.versions), "\(range) \(other)")
             }
-            let isSymmetric = mine.negotiate(with: theirs).version == theirs.negotiate(with: mine).version
+            let isSymmetric = mine.negotiateVersion(with: theirs).version == theirs.negotiateVersion(with: mine).version
             #expect(isSymmetric)
         }
     }
@@ -95,7 +95,7 @@ import Testing
         ]
         for (mine, theirs, expected) in cases {
             var rejection: HandshakeRejection?
-            if case .failure(let failure) = mine.negotiate(with: theirs) { rejection = failure }
+            if case .failure(let failure) = mine.negotiateVersion(with: theirs) { rejection = failure }
             #expect(rejection == expected, "\(mine) judging \(theirs)")
         }
     }

@@ -242,7 +242,9 @@ import Testing
         let socket = try RawSocket.connect(to: target.address)
         try await socket.initiateHello(as: try nodeID("raw"))
         var bytes: [UInt8] = []
-        for index in 0..<500 as Range<UInt16> { bytes.write(.message, number: 0, Frame(index, [1])) }
+        for index in 0..<500 as Range<UInt16> {
+            bytes.appendEncodedFrame(kind: .message, requestNumber: 0, Frame(index, [1]))
+        }
         try await socket.write(bytes)
         socket.close()
         #expect(await target.recorder.waitFor(.event(.acceptedEnded(try nodeID("raw"), .lost))))

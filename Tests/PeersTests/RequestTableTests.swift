@@ -9,45 +9,46 @@ import Testing
 
     @Test func requestIsRemovedOnlyOnce() throws {
         var table = RequestTable()
-        let added = table.add(
-            Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: Self.instant(milliseconds: 0))
+        let added = table.addRequest(
+            from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: Self.instant(milliseconds: 0))
         let number = try #require(added)
         #expect(table.takeRequest(number: number) != nil)
         #expect(table.takeRequest(number: number) == nil)
         #expect(table.takeExpiredRequests(at: Self.instant(milliseconds: 20)).count == 0)
-        #expect(table.removeAll().count == 0)
+        #expect(table.takeAllRequests().count == 0)
     }
 
     @Test func requestsExpireInDeadlineOrder() {
         var table = RequestTable()
         for deadline in [30, 10, 20, 40, 10] as [Int64] {
-            _ = table.add(Self.noopCaller, deadline: Self.instant(milliseconds: deadline), sentAt: nil)
+            _ = table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: deadline), sentAt: nil)
         }
         #expect(table.earliestDeadline == Self.instant(milliseconds: 10))
         #expect(table.takeExpiredRequests(at: Self.instant(milliseconds: 9)).count == 0)
         #expect(table.takeExpiredRequests(at: Self.instant(milliseconds: 20)).map(\.number) == [2, 5, 3])
         #expect(table.earliestDeadline == Self.instant(milliseconds: 30))
-        #expect(table.removeAll().map(\.number) == [1, 4])
+        #expect(table.takeAllRequests().map(\.number) == [1, 4])
         #expect(table.earliestDeadline == nil)
     }
 
     @Test func onlyPendingRequestCanBeMarkedSent() throws {
         var table = RequestTable()
-        let added = table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil)
+        let added = table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil)
         let number = try #require(added)
-        #expect(table.markSent(number, at: Self.instant(milliseconds: 1)) == true)
+        #expect(table.markSentIfPending(requestNumber: number, at: Self.instant(milliseconds: 1)) == true)
         #expect(table.takeRequest(number: number)?.sentAt == Self.instant(milliseconds: 1))
-        #expect(table.markSent(number, at: Self.instant(milliseconds: 2)) == false)
+        #expect(table.markSentIfPending(requestNumber: number, at: Self.instant(milliseconds: 2)) == false)
     }
 
     @Test func requestsAreBounded() {
         var table = RequestTable()
         for _ in 0..<Limits.requestsInFlight {
-            #expect(table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
+            #expect(
+                table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
         }
-        #expect(table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) == nil)
+        #expect(table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) == nil)
         #expect(table.takeRequest(number: 1) != nil)
-        #expect(table.add(Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
+        #expect(table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
     }
 }
 

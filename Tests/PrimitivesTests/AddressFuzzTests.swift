@@ -23,7 +23,7 @@ import Testing
             words: [":", "[", "]", "/", "//", "?", "#", "@", "\\", "%2F", "..", "http", "https", "443"])
         let base = try WebAddress("https://example.com/a/b?c")
         let accepted = await mutator.runTexts(4000) { text in
-            for case let address? in [try? WebAddress(text), try? base.resolvingRedirect(text)] {
+            for case let address? in [try? WebAddress(text), try? base.resolvingRedirect(toLocation: text)] {
                 #expect((try? WebAddress(address.description)) == address, "\(text.debugDescription)")
             }
             return (try? WebAddress(text)) != nil
@@ -37,12 +37,12 @@ import Testing
             texts: ["orders.eu.paid", "orders.*.paid", "#", "a.#.b-c.*"], words: [".", "*", "#", "_"])
         let accepted = await mutator.runTexts(5000) { text in
             guard let pattern = TopicPattern(text) else {
-                #expect(!TopicPattern.isTopic(text), "\(text.debugDescription)")
+                #expect(!TopicPattern.isValidTopic(text), "\(text.debugDescription)")
                 return false
             }
             let topic = String(text.map { $0 == "*" || $0 == "#" ? "w" : $0 })
             #expect(TopicPattern(pattern.text) == pattern, "\(text.debugDescription)")
-            #expect(TopicPattern.isTopic(topic) && pattern.matches(topic), "\(text.debugDescription)")
+            #expect(TopicPattern.isValidTopic(topic) && pattern.matches(topic: topic), "\(text.debugDescription)")
             return true
         }
         #expect(accepted > 500)

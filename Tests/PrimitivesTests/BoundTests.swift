@@ -20,7 +20,10 @@ import Testing
 
     @Test func budgetTakesGroupOfElementsAtomically() {
         var budget = Bound(count: 10, bytes: 100).budget
-        let taken = [budget.reserve(10, count: 8), budget.reserve(10, count: 3), budget.reserve(10, count: 2)]
+        let taken = [
+            budget.tryReserve(bytes: 10, count: 8), budget.tryReserve(bytes: 10, count: 3),
+            budget.tryReserve(bytes: 10, count: 2),
+        ]
         #expect(taken == [true, false, true])
         #expect(budget.isFull)
     }

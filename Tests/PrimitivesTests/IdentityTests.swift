@@ -66,7 +66,7 @@ import Testing
         for step in 0..<10_000 as Range<UInt64> {
             // The clock stalls, jumps back and advances.
             let clock = 1_700_000_000_000_000 + (step.isMultiple(of: 3) ? step : 5000 - step / 2)
-            let id = generator.next(for: LedgerID(0xF_1234), microseconds: clock)
+            let id = generator.nextID(for: LedgerID(0xF_1234), microsecondsSinceEpoch: clock)
             #expect(id > last)
             #expect(id.ledgerTag == TaskID.tag(of: LedgerID(0xF_1234)))
             last = id

@@ -57,7 +57,7 @@ import Testing
 
     @Test func forkIsIndependentOfLaterDraws() {
         var (a, b) = (SeededGenerator(seed: 1), SeededGenerator(seed: 1))
-        var (x, y) = (a.fork(), b.fork())
+        var (x, y) = (a.makeIndependentGenerator(), b.makeIndependentGenerator())
         _ = a.next()
         let (first, second) = (x.next(), y.next())
         #expect(first == second)

@@ -7,7 +7,7 @@ private func parseError(of bytes: [UInt8]) -> JSONError? {
     var parser = JSONPullParser(bytes)
     do {
         try parser.skipValue()
-        try parser.expectEndOfInput()
+        try parser.requireEndOfInput()
         return nil
     } catch {
         return error
@@ -56,7 +56,7 @@ private func accepts(_ bytes: [UInt8]) -> Bool { parseError(of: bytes) == nil }
         let error = #expect(throws: JSONError.self) {
             var parser = JSONPullParser(Array(text.utf8))
             try parser.skipValue()
-            try parser.expectEndOfInput()
+            try parser.requireEndOfInput()
         }
         #expect(error?.offset == offset)
     }
@@ -79,7 +79,7 @@ private func accepts(_ bytes: [UInt8]) -> Bool { parseError(of: bytes) == nil }
     ])
     func valuesAreFoundByPath(path: String, value: String?) {
         let json = Array(#" {"a" : [7, {"b": 1.50 }], "\u00e9": [ ], "0": true, "0": false}"#.utf8)
-        let found = JSONPullParser.value(at: path.split(separator: ".")[...], in: json)
+        let found = JSONPullParser.rawValue(atPath: path.split(separator: ".")[...], in: json)
         #expect(found.map { String(decoding: $0, as: UTF8.self) } == value)
     }
 

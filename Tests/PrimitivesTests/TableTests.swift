@@ -33,8 +33,8 @@ import Testing
     @Test func renewResetsAgeAndChangeKeepsPosition() {
         var table = Self.makeTable(.dropOldest)
         for name in ["a", "b"] { table.set(name, to: 1, at: Self.time(0)) }
-        table.renew("a", at: Self.time(8))
-        table.update("b") { $0 = 5 }
+        table.resetExpiry(of: "a", at: Self.time(8))
+        table.modifyValue(of: "b") { $0 = 5 }
         #expect(table.unexpiredEntries(at: Self.time(9)).map(\.value) == [5, 1])
         table.removeExpired(at: Self.time(12))
         #expect(table.unexpiredEntries(at: Self.time(12)).map(\.key) == ["a"])
@@ -64,12 +64,12 @@ import Testing
 
     @Test func rejectingTableWarnsAtEightyPercent() {
         var stats = TableStats("task_types", entries: 39, limit: 50, remedy: "remove one")
-        #expect(stats.capacityWarning(for: "node-1") == nil)
+        #expect(stats.capacityWarning(ownerName: "node-1") == nil)
         stats.entries = 40
         #expect(
-            stats.capacityWarning(for: "node-1")
+            stats.capacityWarning(ownerName: "node-1")
                 == "node-1 has 40 task types and rejects new ones at the limit of 50; remove one")
         stats.remedy = nil
-        #expect(stats.capacityWarning(for: "node-1") == nil)
+        #expect(stats.capacityWarning(ownerName: "node-1") == nil)
     }
 }

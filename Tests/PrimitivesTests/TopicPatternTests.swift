@@ -14,8 +14,8 @@ import Testing
             ("#.*.*", "a", false), ("A", "a", false),
         ] as [(String, String, Bool)])
     func patternMatchesExpectedTopics(pattern: String, topic: String, isMatch: Bool) throws {
-        #expect(TopicPattern.isTopic(topic))
-        #expect(try #require(TopicPattern(pattern)).matches(topic) == isMatch)
+        #expect(TopicPattern.isValidTopic(topic))
+        #expect(try #require(TopicPattern(pattern)).matches(topic: topic) == isMatch)
     }
 
     @Test(
@@ -24,16 +24,18 @@ import Testing
         ])
     func invalidPatternIsRejected(text: String) {
         #expect(TopicPattern(text) == nil)
-        #expect(!TopicPattern.isTopic(text))
+        #expect(!TopicPattern.isValidTopic(text))
     }
 
     @Test func wildcardPatternIsNotATopic() {
-        for text in ["*", "#", "a.*", "a.#.b"] { #expect(TopicPattern(text) != nil && !TopicPattern.isTopic(text)) }
+        for text in ["*", "#", "a.*", "a.#.b"] {
+            #expect(TopicPattern(text) != nil && !TopicPattern.isValidTopic(text))
+        }
     }
 
     /// A naive matcher would try every way to divide the words among the `#` wildcards.
     @Test func manyWildcardsDoNotCauseExponentialBacktracking() throws {
         let pattern = try #require(TopicPattern(Array(repeating: "#.a", count: 60).joined(separator: ".") + ".b"))
-        #expect(!pattern.matches(Array(repeating: "a", count: 127).joined(separator: ".")))
+        #expect(!pattern.matches(topic: Array(repeating: "a", count: 127).joined(separator: ".")))
     }
 }

@@ -36,12 +36,12 @@ struct WebAddressTests {
         ("//i/x", "https://i/x"), ("http://i", "http://i/"), ("", "https://h:1/a/b?c"), ("#f", "https://h:1/a/b?c"),
     ])
     func redirectLocationIsResolved(location: String, next: String) throws {
-        #expect(try WebAddress("https://h:1/a/b?c").resolvingRedirect(location).description == next)
+        #expect(try WebAddress("https://h:1/a/b?c").resolvingRedirect(toLocation: location).description == next)
     }
 
     @Test(arguments: ["http://u@i/", "ftp://i/", "//u@i", "/a b", "mailto:x"])
     func invalidRedirectLocationIsRejected(location: String) throws {
         let address = try WebAddress("https://h:1/a/b?c")
-        #expect(throws: WebAddress.Invalid.self) { try address.resolvingRedirect(location) }
+        #expect(throws: WebAddress.Invalid.self) { try address.resolvingRedirect(toLocation: location) }
     }
 }

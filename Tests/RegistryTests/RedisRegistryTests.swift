@@ -126,7 +126,7 @@ struct RedisRegistryTests {
             try server.cli("set", "apus:test:member:unnamed", "x")
             let before = try await fixture.call { $0.listMembers($1) }
             #expect(before.members.map(\.name.rawValue) == ["a", "b", "c"])
-            _ = try await fixture.call { $0.confirmCluster(own, $1) }
+            _ = try await fixture.call { $0.confirmClusterID(own, $1) }
             let listing = try await fixture.call { $0.listMembers($1) }
             #expect(listing.members.map(\.name.rawValue) == ["a", "c"])
             #expect(listing.foreign == 1 && listing.malformed == garbage.count + 1)
@@ -159,7 +159,7 @@ struct RedisRegistryTests {
                         try await fixture.waitForConnection()
                         let candidate = ClusterID(high: 7, low: UInt64(number))
                         results.append(
-                            try await fixture.call { $0.claimFounder(candidate, ttl: .seconds(30), $1) })
+                            try await fixture.call { $0.proposeClusterID(candidate, ttl: .seconds(30), $1) })
                     }
                 }
             }
@@ -173,14 +173,14 @@ struct RedisRegistryTests {
             let (ours, theirs) = (ours, theirs)
             let none = try await fixture.call { $0.fetchClusterID($1) }
             #expect(none == nil)
-            let founder = try await fixture.call { $0.claimFounder(ours, ttl: .seconds(30), $1) }
-            let confirmed = try await fixture.call { $0.confirmCluster(ours, $1) }
+            let founder = try await fixture.call { $0.proposeClusterID(ours, ttl: .seconds(30), $1) }
+            let confirmed = try await fixture.call { $0.confirmClusterID(ours, $1) }
             let known = try await fixture.call { $0.fetchClusterID($1) }
             #expect(founder == FounderClaim(id: ours, isConfirmed: false) && confirmed == ours && known == ours)
             // After the founder claim has expired, a late node must not found another cluster.
             try server.cli("del", "apus:test:founder")
-            let late = try await fixture.call { $0.claimFounder(theirs, ttl: .seconds(30), $1) }
-            let stray = try await fixture.call { $0.confirmCluster(theirs, $1) }
+            let late = try await fixture.call { $0.proposeClusterID(theirs, ttl: .seconds(30), $1) }
+            let stray = try await fixture.call { $0.confirmClusterID(theirs, $1) }
             #expect(late == FounderClaim(id: ours, isConfirmed: true) && stray == ours)
             #expect(try server.cli("get", "apus:test:uuid") == ours.description)
             #expect(try server.cli("ttl", "apus:test:uuid") == "-1")
@@ -190,9 +190,9 @@ struct RedisRegistryTests {
     @Test func firstViewClaimWins() async throws {
         try await withRedis { server, fixture in
             let (a, b) = (try #require(NodeName("a")), try #require(NodeName("b")))
-            let first = try await fixture.call { $0.claimView(7, by: a, ttl: .seconds(30), $1) }
-            let second = try await fixture.call { $0.claimView(7, by: b, ttl: .seconds(30), $1) }
-            let next = try await fixture.call { $0.claimView(8, by: b, ttl: .seconds(30), $1) }
+            let first = try await fixture.call { $0.claimTiebreak(viewNumber: 7, by: a, ttl: .seconds(30), $1) }
+            let second = try await fixture.call { $0.claimTiebreak(viewNumber: 7, by: b, ttl: .seconds(30), $1) }
+            let next = try await fixture.call { $0.claimTiebreak(viewNumber: 8, by: b, ttl: .seconds(30), $1) }
             #expect(first == a && second == a && next == b)
         }
     }
@@ -322,16 +322,18 @@ struct RedisRegistryTests {
                 _ = try await fixture.call { $0.writeResult(result, $1) }
             }
             await #expect(throws: RegistryError.self) {
-                _ = try await fixture.call { $0.claimFounder(ours, ttl: .seconds(1), $1) }
+                _ = try await fixture.call { $0.proposeClusterID(ours, ttl: .seconds(1), $1) }
             }
             await #expect(throws: RegistryError.self) {
-                _ = try await fixture.call { $0.claimView(1, by: a, ttl: .seconds(1), $1) }
+                _ = try await fixture.call { $0.claimTiebreak(viewNumber: 1, by: a, ttl: .seconds(1), $1) }
             }
             for (command, value) in [("set", "no id"), ("lpush", "x")] {
                 try server.cli("del", "apus:test:uuid")
                 try server.cli(command, "apus:test:uuid", value)
                 await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.fetchClusterID($1) } }
-                await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.confirmCluster(ours, $1) } }
+                await #expect(throws: RegistryError.self) {
+                    _ = try await fixture.call { $0.confirmClusterID(ours, $1) }
+                }
             }
             #expect(await fixture.run { $0.isConnected })
             #expect(fixture.events.values.filter(\.isDisconnection) == [])

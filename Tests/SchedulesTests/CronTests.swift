@@ -144,7 +144,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
         for _ in 0..<2000 {
             let time = Int64.random(in: 0...2_145_000_000, using: &random)
             let expected = foundation.secondsFromGMT(for: Date(timeIntervalSince1970: Double(time)))
-            #expect(rules.offsetSpan(containing: time).offset == Int64(expected), "\(name) at \(time)")
+            #expect(rules.offsetSpan(containingSecond: time).offset == Int64(expected), "\(name) at \(time)")
         }
     }
 
@@ -175,7 +175,7 @@ private func loadZone(_ name: String) throws -> TimeZoneRules {
         for time in [Int64.min, -1 << 59, 0] {
             let rules = try TimeZoneRules(name: "x", file: makeZoneFile(transitionAt: time, rule))
             // This time is in January, outside daylight saving time.
-            #expect(rules.offsetSpan(containing: 1_768_000_000).offset == 3600)
+            #expect(rules.offsetSpan(containingSecond: 1_768_000_000).offset == 3600)
         }
     }
 

@@ -81,20 +81,25 @@ import Testing
 
     @Test func jitterIsDeterministicAndUniform() {
         let values = (0..<1000).map {
-            DueFirings.jitter(of: Self.timestamp($0 * 60), schedule: "nightly", version: 3, upTo: 10_000)
+            DueFirings.jitterMilliseconds(
+                forFiringAt: Self.timestamp($0 * 60), scheduleName: "nightly", version: 3, maximum: 10_000)
         }
         #expect(
             values
                 == (0..<1000).map {
-                    DueFirings.jitter(of: Self.timestamp($0 * 60), schedule: "nightly", version: 3, upTo: 10_000)
+                    DueFirings.jitterMilliseconds(
+                        forFiringAt: Self.timestamp($0 * 60), scheduleName: "nightly", version: 3, maximum: 10_000)
                 })
         #expect(values.allSatisfy { $0 <= 10_000 })
         let mean = values.reduce(0, +) / 1000
         #expect((4500...5500).contains(mean), "\(mean)")
-        #expect(DueFirings.jitter(of: Self.timestamp(0), schedule: "a", version: 1, upTo: 0) == 0)
+        #expect(
+            DueFirings.jitterMilliseconds(forFiringAt: Self.timestamp(0), scheduleName: "a", version: 1, maximum: 0)
+                == 0)
         let others = Set(
             ["a", "b", "c", "d"].map {
-                DueFirings.jitter(of: Self.timestamp(0), schedule: $0, version: 1, upTo: 1 << 40)
+                DueFirings.jitterMilliseconds(
+                    forFiringAt: Self.timestamp(0), scheduleName: $0, version: 1, maximum: 1 << 40)
             })
         #expect(others.count == 4)
     }

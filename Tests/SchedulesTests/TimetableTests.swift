@@ -81,7 +81,7 @@ import Testing
         let found = table.nextDueFiring(at: now)
         let first = try #require(found)
         #expect(first.name == "a" && first.time == Self.timestamp(10))
-        table.scheduleRetry(first, "full", at: now)
+        table.scheduleRetry(of: first, reason: "full", at: now)
         #expect(Self.decideAll(&table, at: now) == ["b1@10", "b1@20"])
         #expect(table.scheduleStates(named: "a").first?.problem == "full")
         #expect(table.nextEvaluation == Timestamp(milliseconds: now.milliseconds + Limits.firingRetryDelay))
@@ -93,7 +93,7 @@ import Testing
         var table = Self.makeTable(Self.makePlan())
         let found = table.nextDueFiring(at: Self.timestamp(10))
         let due = try #require(found)
-        table.scheduleRetry(due, "full", at: Self.timestamp(10))
+        table.scheduleRetry(of: due, reason: "full", at: Self.timestamp(10))
         #expect(
             Self.decideAll(&table, at: Self.timestamp(75)) == ["s1@20", "s1@30", "s1@40", "s1@50", "s1@60", "s1@70"])
     }
@@ -102,7 +102,7 @@ import Testing
     @Test func missedFiringIsRecordedWithReasonAndReportedOnce() throws {
         var table = Self.makeTable(Self.makePlan(), seconds: 100)
         let found = table.nextDueFiring(at: Self.timestamp(100))
-        table.scheduleRetry(try #require(found), "the disk is full", at: Self.timestamp(100))
+        table.scheduleRetry(of: try #require(found), reason: "the disk is full", at: Self.timestamp(100))
         #expect(table.takeMissedFirings() == [])
         #expect(table.nextDueFiring(at: Self.timestamp(161)) == nil)
         let missed = Timetable.Missed(name: "s", times: [Self.timestamp(100)], reason: "the disk is full")
@@ -131,7 +131,7 @@ import Testing
         #expect(missed.flatMap(\.times).count == count && missed.allSatisfy { $0.reason == nil })
         #expect(missed.last?.times.last == last.map(Self.timestamp))
         // A failed firing must not cause the missed firings to be reported again.
-        table.scheduleRetry(try #require(first), "full", at: Self.timestamp(Int64(now)))
+        table.scheduleRetry(of: try #require(first), reason: "full", at: Self.timestamp(Int64(now)))
         _ = table.nextDueFiring(at: Timestamp(milliseconds: Int64(now) * 1000 + Limits.firingRetryDelay))
         #expect(table.takeMissedFirings() == [])
     }
@@ -225,7 +225,7 @@ import Testing
         for second in checkTimes {
             let now = Self.timestamp(second)
             let times = [cron, every].map { timing in
-                let start = timing.catchUpStart(after: Self.timestamp(0), at: now, catchUp: .all)
+                let start = timing.catchUpStart(after: Self.timestamp(0), at: now, policy: .all)
                 return DueFirings(timing, after: start, at: now, catchUp: .all).times
             }
             #expect(times[0] == times[1], "at \(second)")

@@ -16,7 +16,7 @@ private func makeKey(_ number: UInt8) -> ClusterKey { ClusterKey(secret: Array(r
     @Test func keyExpansionMatchesHKDFTestVector() {
         let key = bytesFromHex("077709362c2e32df0ddc3f0dc47bba6390b6c73bb50f9c3122ec844ad7c2b3e5")
         #expect(
-            ClusterKey.hkdfExpand(key, info: bytesFromHex("f0f1f2f3f4f5f6f7f8f9"), count: 42)
+            ClusterKey.hkdfExpand(key, info: bytesFromHex("f0f1f2f3f4f5f6f7f8f9"), byteCount: 42)
                 == bytesFromHex("3cb25f25faacd57a90434f64d0362f2a2d2d0a90cf1a5a4c5db02d56ecc4c5bf34007208d5b887185865"))
     }
 
@@ -54,10 +54,10 @@ private func makeKey(_ number: UInt8) -> ClusterKey { ClusterKey(secret: Array(r
         #expect(throws: KeyRing.Invalid.empty) { try KeyRing(text: "# none\n") }
         #expect(throws: KeyRing.Invalid.line(2, .missingPrefix)) { try KeyRing(text: makeKey(1).line + "\nhunter2") }
         #expect(throws: KeyRing.Invalid.line(1, .damaged)) { try KeyRing(text: String(makeKey(1).line.dropLast())) }
-        #expect(throws: KeyRing.Invalid.unreadable("Is a directory")) { try KeyRing.read(setting: "/") }
-        #expect(throws: KeyRing.Invalid.tooLong) { try KeyRing.read(setting: "/dev/zero") }
+        #expect(throws: KeyRing.Invalid.unreadable("Is a directory")) { try KeyRing.load(fromPathOrKeys: "/") }
+        #expect(throws: KeyRing.Invalid.tooLong) { try KeyRing.load(fromPathOrKeys: "/dev/zero") }
         let lines = (1...9).map { makeKey($0).line }
-        #expect(try KeyRing.read(setting: lines.prefix(8).joined(separator: "\n")).keys.count == 8)
+        #expect(try KeyRing.load(fromPathOrKeys: lines.prefix(8).joined(separator: "\n")).keys.count == 8)
         #expect(throws: KeyRing.Invalid.tooMany(9)) { try KeyRing(text: lines.joined(separator: "\n")) }
         let full = Array(lines[0].utf8) + Array(repeating: 10, count: KeyRing.maxFileBytes - lines[0].count)
         #expect(try KeyRing(content: full).first == makeKey(1))

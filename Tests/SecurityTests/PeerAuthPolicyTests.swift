@@ -92,13 +92,13 @@ import Testing
         send(other, one)
         one.replaceKeyRing(KeyRing(new), at: .zero)
         // A failed dial is no evidence of which keys the peer has.
-        one.handleDialFailure(there, at: .zero)
+        one.switchKeyAfterDialFailure(to: there, at: .zero)
         one.discardUnneededKeys(for: [there], at: .zero)
-        #expect(send(one, other).contains(.gossip(ping[...])) && one.key(accepting: old.id) == old)
+        #expect(send(one, other).contains(.gossip(ping[...])) && one.acceptedKey(withID: old.id) == old)
         other.replaceKeyRing(KeyRing(new), at: .zero)
         send(other, one, at: 1)
         one.discardUnneededKeys(for: [there], at: .zero)
-        #expect(one.removedKeys.isEmpty && one.key(accepting: old.id) == nil)
+        #expect(one.removedKeys.isEmpty && one.acceptedKey(withID: old.id) == nil)
     }
 
     @Test func removedKeyExpiresAfterGracePeriod() throws {
@@ -106,15 +106,15 @@ import Testing
         send(other, one)
         one.replaceKeyRing(KeyRing(new), at: .zero)
         one.discardUnneededKeys(for: [there], at: .zero + PeerAuthPolicy.removedKeyGracePeriod - .milliseconds(1))
-        #expect(one.key(accepting: old.id) == old)
+        #expect(one.acceptedKey(withID: old.id) == old)
         one.discardUnneededKeys(for: [there], at: .zero + PeerAuthPolicy.removedKeyGracePeriod)
-        #expect(one.key(accepting: old.id) == nil)
+        #expect(one.acceptedKey(withID: old.id) == nil)
     }
 
     @Test func failedDialTriesNextKey() throws {
         let one = try makePolicy([old, new])
         let tried = (0..<3).map { _ in
-            defer { one.handleDialFailure(there, at: .zero) }
+            defer { one.switchKeyAfterDialFailure(to: there, at: .zero) }
             return one.key(toDial: there, at: .zero)
         }
         #expect(tried == [old, new, old])

@@ -92,9 +92,9 @@ import Testing
         for session in [a, b, a, b] {
             isComplete = try bytes.withUnsafeBytes {
                 var remaining = $0
-                return try session.continueHandshake(&remaining)
+                return try session.tryCompleteHandshake(consuming: &remaining)
             }
-            bytes = session.takeOutput()
+            bytes = session.takeBytesToSend()
         }
         try #require(isComplete)
         return (a, b)
@@ -105,7 +105,7 @@ import Testing
         var plain = [UInt8](repeating: 0, count: 1 << 20)
         let (count, stop) = records.withUnsafeBytes { buffer in
             var remaining = buffer
-            return plain.withUnsafeMutableBytes { session.read(&remaining, into: $0) }
+            return plain.withUnsafeMutableBytes { session.decrypt(&remaining, into: $0) }
         }
         guard case .failed(let failure) = stop else { return (Array(plain[..<count]), nil) }
         return (Array(plain[..<count]), failure.description)
@@ -113,8 +113,8 @@ import Testing
 
     @Test(arguments: [16, 17]) func consecutiveKeyUpdatesAreBounded(updates: Int) throws {
         let (a, b) = try makeConnectedSessions()
-        for _ in 0...updates { try [UInt8]([1]).withUnsafeBytes { try a.write($0) } }
-        let (bytes, failure) = decrypt(a.takeOutput(), with: b)
+        for _ in 0...updates { try [UInt8]([1]).withUnsafeBytes { try a.encrypt($0) } }
+        let (bytes, failure) = decrypt(a.takeBytesToSend(), with: b)
         #expect(bytes.count == 17)
         #expect(failure == (updates == 16 ? nil : "the peer sent more than 16 consecutive TLS key updates"))
     }
@@ -122,8 +122,8 @@ import Testing
     @Test func recordsAreEncryptedAndTamperingIsDetected() throws {
         let (a, b) = try makeConnectedSessions()
         let text = Array("a payload that nobody may read".utf8)
-        try text.withUnsafeBytes { try a.write($0) }
-        var records = a.takeOutput()
+        try text.withUnsafeBytes { try a.encrypt($0) }
+        var records = a.takeBytesToSend()
         #expect(records.count > text.count && records.firstRange(of: text) == nil)
         records[10] ^= 1
         let (bytes, failure) = decrypt(records, with: b)
@@ -132,7 +132,7 @@ import Testing
 
     @Test func recordsAreReadRegardlessOfChunking() throws {
         let (a, b) = try makeConnectedSessions()
-        for byte in [1, 2, 3] as [UInt8] { try [byte, byte].withUnsafeBytes { try a.write($0) } }
-        #expect(a.takeOutput().flatMap { decrypt([$0], with: b).bytes } == [1, 1, 2, 2, 3, 3])
+        for byte in [1, 2, 3] as [UInt8] { try [byte, byte].withUnsafeBytes { try a.encrypt($0) } }
+        #expect(a.takeBytesToSend().flatMap { decrypt([$0], with: b).bytes } == [1, 1, 2, 2, 3, 3])
     }
 }

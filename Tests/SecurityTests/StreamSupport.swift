@@ -18,8 +18,8 @@ final class TestPolicy: LinkKeyPolicy, @unchecked Sendable {
     }
 
     func key(toDial address: Address) -> ClusterKey? { dialled }
-    func key(accepting id: KeyID) -> ClusterKey? { accepted[id] }
-    func handleRejection(_ peer: Address?, _ reason: LinkRejection) { rejections.append(reason) }
+    func acceptedKey(withID id: KeyID) -> ClusterKey? { accepted[id] }
+    func reportRejectedLink(peer: Address?, reason: LinkRejection) { rejections.append(reason) }
 }
 
 /// One end of a connection, which records and validates its delegate callbacks. `@unchecked`: only accessed on the

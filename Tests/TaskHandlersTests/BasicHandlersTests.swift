@@ -12,7 +12,7 @@ import Testing
 
     @Test func everyBuiltinTypeHasOneHandler() {
         #expect(
-            BuiltinHandlers.makeAll(http: work.http).map(\.taskType).sorted() == [
+            BuiltinHandlers.makeHandlers(http: work.http).map(\.taskType).sorted() == [
                 "apus.callback", "data", "echo", "email", "fail", "for_each", "gather", "http", "image", "noop",
                 "process",
                 "send_email", "sleep",
@@ -29,7 +29,7 @@ import Testing
 
     /// Only trivial work may run on the event loop, and a large payload takes time to scan.
     @Test(arguments: ["noop", "echo", "sleep", "fail", "data"]) func onlyTrivialTasksRunInline(type: String) throws {
-        let handler = try #require(BuiltinHandlers.makeAll(http: work.http).first { $0.taskType == type })
+        let handler = try #require(BuiltinHandlers.makeHandlers(http: work.http).first { $0.taskType == type })
         let smallRunsInline = handler.runsInline(try work.attempt(Array("1".utf8)).spec)
         #expect(smallRunsInline == ["noop", "echo"].contains(type))
         let large = [UInt8](repeating: UInt8(ascii: "1"), count: HandlerLimits.inlinePayloadBytes + 1)

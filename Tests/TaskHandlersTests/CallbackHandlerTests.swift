@@ -16,8 +16,9 @@ import Testing
     @Test func signatureMatchesTheReferenceExample() throws {
         let secrets = try WebhookSecrets("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
         #expect(
-            secrets.signature(
-                id: "msg_p5jXN8AQM9LWM0D4loKWxJek", timestamp: 1_614_265_330, body: Array("{\"test\": 2432232314}".utf8)
+            secrets.signatureHeader(
+                messageID: "msg_p5jXN8AQM9LWM0D4loKWxJek", unixSeconds: 1_614_265_330,
+                body: Array("{\"test\": 2432232314}".utf8)
             )
                 == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=")
     }
@@ -28,8 +29,10 @@ import Testing
         #expect(one != two)
         let both = try WebhookSecrets("# the new one first\n\(one)\n\n  \(two) \n")
         #expect(try WebhookSecrets("\u{FEFF}# the new one first\r\n\(one)\r\n\r\n  \(two) \r\n") == both)
-        let single = try [one, two].map { try WebhookSecrets($0).signature(id: "i", timestamp: 1, body: []) }
-        #expect(both.signature(id: "i", timestamp: 1, body: []) == single.joined(separator: " "))
+        let single = try [one, two].map {
+            try WebhookSecrets($0).signatureHeader(messageID: "i", unixSeconds: 1, body: [])
+        }
+        #expect(both.signatureHeader(messageID: "i", unixSeconds: 1, body: []) == single.joined(separator: " "))
         #expect("\(both)" == "2 secrets" && !String(reflecting: both).contains("whsec"))
         #expect(!"\(dump(both))".contains(one.dropFirst(6)))
     }
@@ -65,7 +68,7 @@ import Testing
         #expect(abs(timestamp - RetryAfter.now.milliseconds / 1000) < 60)
         #expect(
             request.headers["webhook-signature"]
-                == secrets.signature(id: id, timestamp: timestamp, body: request.body))
+                == secrets.signatureHeader(messageID: id, unixSeconds: timestamp, body: request.body))
         await server.stop()
     }
 

@@ -46,7 +46,7 @@ import Testing
             try TextInput(.bytes(Array(text.utf8)), nil, at: "the CSV"), delimiter: UInt8(ascii: ","), at: "the CSV")
         var records: [[String]] = []
         while try reader.advanceToNextRecord() {
-            records.append(try (0..<reader.fieldCount).map { try reader.fieldText(at: $0) })
+            records.append(try (0..<reader.fieldCount).map { try reader.fieldText(atIndex: $0) })
         }
         return records
     }

@@ -82,9 +82,9 @@ import Testing
         columns: [Column], rows: [[Cell]]
     ) {
         let flag = CancellationFlag()
-        let table = try CSVTable(.bytes(csv), format, wanted: nil, at: "the CSV", flag)
+        let table = try CSVTable(.bytes(csv), format, wantedColumns: nil, at: "the CSV", flag)
         var rows: [[Cell]] = []
-        try table.forEachRow(Array(table.columns.indices), flag) { row in
+        try table.forEachRow(columnIndices: Array(table.columns.indices), cancellation: flag) { row in
             rows.append(row)
             return true
         }
@@ -203,7 +203,7 @@ import Testing
         func aggregate(_ start: Accumulator, _ values: [Double], ddof: Int = 0) -> Cell {
             var accumulator = start
             for value in values { accumulator.add(.number(value)) }
-            return accumulator.resultCell(ddof: ddof)
+            return accumulator.resultCell(deltaDegreesOfFreedom: ddof)
         }
         #expect(aggregate(.sum(CompensatedSum()), [1, 1e100, 1, -1e100]) == .number(2))
         #expect(aggregate(.sum(CompensatedSum()), Array(repeating: 0.1, count: 10)) == .number(1))

@@ -52,12 +52,15 @@ import Testing
     /// A ref is limited to 63 bytes, including the generated suffix.
     @Test func longRefsAreShortenedToFitTheirSuffix() {
         let long = String(repeating: "é", count: 31)
-        let refs = ["0", "998", "then"].map { ForEachHandler.childRef($0, of: long) }
+        let refs = ["0", "998", "then"].map { ForEachHandler.childStepName(suffix: $0, parentStepName: long) }
         #expect(refs.allSatisfy { $0.utf8.count <= 63 && $0.hasPrefix("ééé") } && Set(refs).count == 3)
         #expect(refs[0].hasSuffix("-0") && refs[2].hasSuffix("-then"))
-        #expect(ForEachHandler.childRef("0", of: long) != ForEachHandler.childRef("0", of: long.dropLast() + "e"))
         #expect(
-            ForEachHandler.childRef("then", of: String(repeating: "r", count: 58)) == String(repeating: "r", count: 58)
+            ForEachHandler.childStepName(suffix: "0", parentStepName: long)
+                != ForEachHandler.childStepName(suffix: "0", parentStepName: long.dropLast() + "e"))
+        #expect(
+            ForEachHandler.childStepName(suffix: "then", parentStepName: String(repeating: "r", count: 58)) == String(
+                repeating: "r", count: 58)
                 + "-then")
     }
 

@@ -40,7 +40,7 @@ import Testing
     @Test func traceparentIsPropagated() async throws {
         let server = try await TestServer { _ in .init(200, [:], "1") }
         let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
-        let handler = try #require(BuiltinHandlers.makeAll(http: work.http).first { $0.taskType == "http" })
+        let handler = try #require(BuiltinHandlers.makeHandlers(http: work.http).first { $0.taskType == "http" })
         var spec = TaskSpec(type: "http", payload: Array("{\"url\":\"\(server.url)\"}".utf8))
         spec.metadata = [TaskSpec.Label(key: "traceparent", value: trace)]
         _ = try await handler.run(
@@ -92,7 +92,7 @@ import Testing
             .init(200, ["Content-Type": "application/vnd.x+json"], String(decoding: request.body, as: UTF8.self))
         }
         let json = "{\"n\":1.500, \"m\":12345678901234567890}"
-        let handler = try #require(BuiltinHandlers.makeAll(http: work.http).first { $0.taskType == "http" })
+        let handler = try #require(BuiltinHandlers.makeHandlers(http: work.http).first { $0.taskType == "http" })
         let payload = "{\"url\":\"\(server.url)\",\"json\":\(json),\"headers\":{\"Idempotency-Key\":\"mine\"}}"
         let result = try await handler.run(try work.attempt(Array(payload.utf8)))
         #expect(String(decoding: result, as: UTF8.self).hasSuffix("\"body\":\(json)}"))

@@ -47,7 +47,7 @@ final class Workspace: Sendable {
     func run(
         _ type: String, _ payload: String, id: UInt64 = 1, attempt: UInt32 = 1
     ) async throws -> OrderedJSON {
-        let handler = try #require(BuiltinHandlers.makeAll(http: http).first { $0.taskType == type })
+        let handler = try #require(BuiltinHandlers.makeHandlers(http: http).first { $0.taskType == type })
         return try JSONParser.parse(
             try await handler.run(try self.attempt(Array(payload.utf8), id: id, attempt: attempt)))
     }

@@ -56,6 +56,6 @@ import Testing
         ("\u{FEFF} [1, 2]\r\n", "[1, 2]"), (#"{"a":1,"b":1e999}"#, #"{"a":1,"b":1e999}"#), ("1 2", #""1 2""#),
     ])
     func responseBodyIsConvertedToAValidJSONResult(response: String, result: String) {
-        #expect(JSONParser.taskResult(from: Array(response.utf8)) == Array(result.utf8))
+        #expect(JSONParser.taskResultJSON(fromOutput: Array(response.utf8)) == Array(result.utf8))
     }
 }

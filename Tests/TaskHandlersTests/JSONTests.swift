@@ -47,7 +47,7 @@ import Testing
         ("1.10", "1.1", 0), ("12e-1", "1.3", -1), ("1e+2", "99", 1),
     ])
     func numbersCompareCorrectlyWithAnyExponent(a: String, b: String, sign: Int) {
-        #expect(Numeral.compare(a, b) == sign && Numeral.compare(b, a) == -sign)
+        #expect(Numeral.threeWayCompare(a, b) == sign && Numeral.threeWayCompare(b, a) == -sign)
     }
 
     @Test func invalidUTF8IsRejected() {

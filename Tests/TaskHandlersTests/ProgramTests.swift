@@ -163,8 +163,8 @@ import Testing
         let all = try (0..<4).map { _ in try startProcessGroup() }
         defer { for process in all { kill(process, SIGKILL) } }
         var groups: ProgramGroups? = ProgramGroups()
-        for process in all { groups?.add(process) }
-        groups?.remove(all[2])
+        for process in all { groups?.add(processGroup: process) }
+        groups?.remove(processGroup: all[2])
         groups = nil
         let deadline = ContinuousClock.now + .seconds(30)
         while isRunning(all[0]) || isRunning(all[1]) || isRunning(all[3]) {

@@ -28,8 +28,8 @@ import Testing
     }
 
     private func handler(_ type: String) throws -> any TaskHandler {
-        let all = BuiltinHandlers.makeAll(
-            http: work.http, programs: work.path, secretDirectory: try SecretDirectory(vault.path))
+        let all = BuiltinHandlers.makeHandlers(
+            http: work.http, programDirectory: work.path, secretDirectory: try SecretDirectory(vault.path))
         return try #require(all.first { $0.taskType == type })
     }
 

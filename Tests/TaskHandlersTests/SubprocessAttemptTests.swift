@@ -13,7 +13,7 @@ import Testing
     init() throws { work = try Workspace() }
 
     private func runSerialized(_ attempt: SubprocessAttempt) async -> SubprocessOutput {
-        await AttemptProcess.runAttempt(encoded: attempt.bytes, BuiltinHandlers.makeAll(http: work.http))
+        await AttemptProcess.runAttempt(encoded: attempt.bytes, handlers: BuiltinHandlers.makeHandlers(http: work.http))
     }
 
     private func attempt(

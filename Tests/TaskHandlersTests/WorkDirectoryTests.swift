@@ -21,10 +21,14 @@ import Testing
         Array(repeating: "a", count: HandlerLimits.pathComponents + 1).joined(separator: "/"),
     ])
     func unsafePathsAreRejected(name: String) throws {
-        let error = #expect(throws: HandlerError.self) { try directory.read(name, at: "file", upTo: 100) }
+        let error = #expect(throws: HandlerError.self) {
+            try directory.readFile(name, errorLocation: "file", maxBytes: 100)
+        }
         #expect(error?.type == "invalid_payload")
         #expect(throws: HandlerError.self) { try directory.write([1], to: name, for: try work.attempt([])) }
-        #expect(throws: HandlerError.self) { try directory.append([1], to: name, at: "file", upTo: 100) }
+        #expect(throws: HandlerError.self) {
+            try directory.append([1], to: name, errorLocation: "file", maxFileBytes: 100)
+        }
     }
 
     @Test func symbolicLinksAreNotFollowed() throws {
@@ -32,10 +36,14 @@ import Testing
         try files.createSymbolicLink(atPath: directory.path + "/link", withDestinationPath: "../secret")
         try files.createSymbolicLink(atPath: directory.path + "/up", withDestinationPath: "..")
         for name in ["link", "up/secret"] {
-            let error = #expect(throws: HandlerError.self) { try directory.read(name, at: "file", upTo: 100) }
+            let error = #expect(throws: HandlerError.self) {
+                try directory.readFile(name, errorLocation: "file", maxBytes: 100)
+            }
             #expect(error?.type == "file_error")
             #expect(error?.isRetryable == false)
-            #expect(throws: HandlerError.self) { try directory.append([1], to: name, at: "file", upTo: 100) }
+            #expect(throws: HandlerError.self) {
+                try directory.append([1], to: name, errorLocation: "file", maxFileBytes: 100)
+            }
         }
         #expect(throws: HandlerError.self) { try directory.write([1], to: "up/secret", for: try work.attempt([])) }
         // A symbolic link at the output path is replaced, not followed.
@@ -48,20 +56,26 @@ import Testing
         mkfifo(directory.path + "/pipe", 0o600)
         try FileManager.default.createDirectory(atPath: directory.path + "/folder", withIntermediateDirectories: false)
         for name in ["pipe", "folder"] {
-            let error = #expect(throws: HandlerError.self) { try directory.read(name, at: "file", upTo: 100) }
+            let error = #expect(throws: HandlerError.self) {
+                try directory.readFile(name, errorLocation: "file", maxBytes: 100)
+            }
             #expect(error?.message.contains("not a regular file") == true)
         }
     }
 
     @Test func oversizedFileIsRejected() throws {
         try work.write([UInt8](repeating: 7, count: 100), to: "inner/data")
-        #expect(try directory.read("data", at: "file", upTo: 100).count == 100)
-        let error = #expect(throws: HandlerError.self) { try directory.read("data", at: "file", upTo: 99) }
+        #expect(try directory.readFile("data", errorLocation: "file", maxBytes: 100).count == 100)
+        let error = #expect(throws: HandlerError.self) {
+            try directory.readFile("data", errorLocation: "file", maxBytes: 99)
+        }
         #expect(error?.type == "too_large")
     }
 
     @Test func missingFileErrorNamesTheField() throws {
-        let error = #expect(throws: HandlerError.self) { try directory.read("a/b", at: "payload.input.file", upTo: 1) }
+        let error = #expect(throws: HandlerError.self) {
+            try directory.readFile("a/b", errorLocation: "payload.input.file", maxBytes: 1)
+        }
         #expect(error?.message.contains("payload.input.file") == true)
         #expect(error?.message.contains("No such file") == true)
     }

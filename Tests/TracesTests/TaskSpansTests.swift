@@ -43,7 +43,7 @@ import Testing
     }
 
     private static func spans(of record: TaskRecord, ratio: Double = 1) -> [Span] {
-        TaskSpans.spans(of: record, owner: owner, TraceSampler(ratio: ratio))
+        TaskSpans.spans(of: record, owner: owner, sampler: TraceSampler(ratio: ratio))
     }
 
     private static func summaries(_ spans: [Span]) -> [String] {

@@ -257,7 +257,7 @@ import Testing
             ], warnings: &warnings)
         let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-0"
         let tasks = [nil, trace + "1", trace + "0"].map { TaskSpansTests.task(context: $0) }
-        #expect(settings.map { settings in tasks.map { TaskSpans.isSampled($0, settings.sampler) } } == sent)
+        #expect(settings.map { settings in tasks.map { TaskSpans.isSampled($0, by: settings.sampler) } } == sent)
         #expect(warnings == [])
     }
 

@@ -31,7 +31,7 @@ private func instant(seconds: Double) -> Instant { Instant(nanoseconds: Int64(1e
         clock.enter(.body(0), at: instant(seconds: 0))
         #expect(clock.expiredTimeout(at: instant(seconds: 29)) == nil)
         #expect(clock.expiredTimeout(at: instant(seconds: 30)) == .slowBody)
-        clock.recordBodyProgress(to: 10_000)
+        clock.recordBodyProgress(receivedBytes: 10_000)
         #expect(clock.expiredTimeout(at: instant(seconds: 39)) == nil)
         #expect(clock.expiredTimeout(at: instant(seconds: 40)) == .slowBody)
     }

@@ -10,13 +10,13 @@ import Testing
     ) {
         let decisions = Mutex<[String]>([])
         var budget = ResponseBudget(limit: 100)
-        budget.addUsage(usedBytes)
+        budget.adjustUsedBytes(by: usedBytes)
         for bytes in bytes {
             budget.requestReservation(for: bytes, until: .zero + .seconds(10)) { isGranted in
                 decisions.withLock { $0.append("\(bytes) \(isGranted)") }
             }
         }
-        for (grant, isGranted) in budget.resolveWaiters(at: .zero + .seconds(seconds)) { grant(isGranted) }
+        for (grant, isGranted) in budget.takeGrantedOrExpiredWaiters(at: .zero + .seconds(seconds)) { grant(isGranted) }
         return (budget, decisions.withLock { $0 })
     }
 

@@ -87,7 +87,7 @@ import Testing
             WebSocketFrame.text([UInt8](repeating: 65, count: 70_000)).prefix(10) == [
                 0x81, 127, 0, 0, 0, 0, 0, 1, 0x11, 0x70,
             ])
-        #expect(WebSocketFrame.close(1000) == [0x88, 2, 3, 0xE8])
+        #expect(WebSocketFrame.close(statusCode: 1000) == [0x88, 2, 3, 0xE8])
         #expect(WebSocketFrame.pong([1]) == [0x8A, 1, 1])
     }
 }

@@ -25,7 +25,7 @@ import Testing
             let change = SettingsChange(id: 1, view: 2, operation: operation)
             var reader = ByteReader(encode { $0.writeSettingsChange(change) })
             #expect(try reader.readSettingsChange() == change)
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
         }
     }
 

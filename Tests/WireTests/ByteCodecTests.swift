@@ -30,7 +30,7 @@ import Testing
         #expect(Self.encode { $0.writeVarint(value) } == bytes)
         var reader = ByteReader(bytes)
         #expect(try reader.readVarint() == value)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
     }
 
     /// The cases are non-minimal, wider than 64 bits, or unterminated.
@@ -117,7 +117,7 @@ import Testing
         #expect(try reader.readUInt16() == 0x0002)
         #expect(throws: WireError.truncated) { try reader.readUInt8() }
         reader = ByteReader(bytes[1..<3], now: .zero)
-        #expect(throws: WireError.trailingBytes(2)) { try reader.finish() }
+        #expect(throws: WireError.trailingBytes(2)) { try reader.skipFieldsAndRequireEnd() }
     }
 
     @Test func patchOverwritesInPlace() {
@@ -125,7 +125,7 @@ import Testing
             $0.writeUInt8(1)
             $0.writeUInt32(0)
             $0.writeUInt8(2)
-            $0.patch(uint32: 0x0304_0506, at: 1)
+            $0.overwriteUInt32(0x0304_0506, atOffset: 1)
         }
         #expect(bytes == [1, 3, 4, 5, 6, 2])
     }
@@ -154,7 +154,7 @@ import Testing
         #expect(try reader.readClusterID() == ClusterID(high: 1, low: 2))
         #expect(try reader.readTaskID() == TaskID(high: 3, low: 4))
         #expect(try reader.readFencingToken() == FencingToken(run: 1, term: Term(128), attempt: 2))
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
     }
 
     @Test func profileAndLoadSurviveRoundTrip() throws {
@@ -173,7 +173,7 @@ import Testing
         let length = bytes.count - reader.remaining
         #expect(length == 16)
         #expect(try reader.readMemberProfile() == profile)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
     }
 
     @Test(arguments: ["", "A", "-a", "a b", String(repeating: "a", count: 64)])

@@ -23,17 +23,17 @@ struct GoldenSample {
         self.write = { write(&$0, value) }
         self.read = { (reader) throws(WireError) in
             let value = try read(&reader)
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
             return value
         }
         decodesToValue = { (reader) throws(WireError) in
             let read = try read(&reader)
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
             return read == value
         }
         reencode = { (reader) throws(WireError) in
             let value = try read(&reader)
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
             var writer = ByteWriter(now: reader.now)
             write(&writer, value)
             return writer.bytes

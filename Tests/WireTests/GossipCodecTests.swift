@@ -235,7 +235,7 @@ import Testing
         expected.since = Instant(nanoseconds: 9_000)
         expected.reportedAt = Instant(nanoseconds: 8_400)
         #expect(try reader.readMemberRecord() == expected)
-        #expect(throws: Never.self) { try reader.finish() }
+        #expect(throws: Never.self) { try reader.skipFieldsAndRequireEnd() }
         for length in 0..<writer.bytes.count {
             var short = ByteReader(writer.bytes[..<length], now: .zero)
             #expect(throws: WireError.self) { try short.readMemberRecord() }

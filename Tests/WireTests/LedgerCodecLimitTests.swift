@@ -12,7 +12,7 @@ import Testing
         write(&writer)
         var reader = ByteReader(writer.bytes)
         let value = try read(&reader)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
         return value
     }
 

@@ -29,7 +29,7 @@ import Testing
             @Sendable func decode(_ bytes: [UInt8]) throws(WireError) -> Value {
                 var reader = ByteReader(bytes, now: now)
                 let value = try read(&reader)
-                try reader.finish()
+                try reader.skipFieldsAndRequireEnd()
                 return value
             }
             sample = { encode(generate(&$0)) }

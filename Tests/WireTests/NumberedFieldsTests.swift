@@ -18,7 +18,7 @@ import Testing
         for field in fields {
             writer.writeField(field.number, isEssential: field.isEssential) { $0.writeByteString(field.value) }
         }
-        if isEnded { writer.endFields() }
+        if isEnded { writer.writeEndOfFields() }
         return writer.bytes
     }
 
@@ -28,7 +28,8 @@ import Testing
     ) throws(WireError) -> (fields: [Field], kept: [UInt8]) {
         var fields: [Field] = []
         var reader = ByteReader(bytes)
-        let kept = try reader.readFields(isLast: isLast, keeping: keeping) { reader, number throws(WireError) in
+        let kept = try reader.readFields(untilEndOfInput: isLast, keepingUnknownFields: keeping) {
+            reader, number throws(WireError) in
             guard known.contains(number) else { return false }
             fields.append(Field(number: number, value: try reader.readByteString(upTo: Limits.fieldBytes, "value")))
             return true
@@ -87,7 +88,7 @@ import Testing
                 writer.writeVarint(number << 1 | 1)
                 writer.writeByteString([0])
             }
-            writer.endFields()
+            writer.writeEndOfFields()
             #expect(throws: WireError.self) { try Self.decode(writer.bytes, knowing: [1, 2]) }
         }
     }
@@ -100,7 +101,7 @@ import Testing
                 $0.writeByteString([5])
                 rest(&$0)
             }
-            writer.endFields()
+            writer.writeEndOfFields()
             return writer.bytes
         }
         let grown = bytes { $0.writeField(1) { $0.writeUInt8(9) } }

@@ -13,7 +13,7 @@ import Testing
         writer.writePermitRequest(request)
         var reader = ByteReader(writer.bytes)
         #expect(try reader.readPermitRequest() == request)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
 
         let verdicts: [(PermitVerdict, String)] = [
             (.granted, "01"), (.withheld, "02"), (.outdated(newest: 128), "03" + "8001"),
@@ -25,7 +25,7 @@ import Testing
             writer.writePermitReply(reply)
             var reader = ByteReader(writer.bytes)
             #expect(try reader.readPermitReply() == reply)
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
         }
         #expect(throws: WireError.invalid("verdict about a permit")) {
             var reader = ByteReader([5, 0, 0, 0, 0, 0, 0, 0, 9, 4])
@@ -42,6 +42,6 @@ import Testing
         var reader = ByteReader(writer.bytes)
         #expect(try reader.readPermitReply() == reply)
         var earlier = ByteReader(Array(writer.bytes.dropFirst(10)))
-        try earlier.finish()
+        try earlier.skipFieldsAndRequireEnd()
     }
 }

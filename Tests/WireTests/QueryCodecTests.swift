@@ -38,7 +38,7 @@ import Testing
     ) throws(WireError) -> Value {
         var reader = ByteReader(bytes)
         let value = try read(&reader)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
         return value
     }
 

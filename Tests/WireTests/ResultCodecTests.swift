@@ -51,7 +51,7 @@ struct ResultCodecTests {
         write(&writer)
         var reader = ByteReader(writer.bytes[...], now: .zero)
         let value = try read(&reader)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
         return value
     }
 

@@ -35,7 +35,7 @@ import Testing
     ) throws(WireError) -> Value {
         var reader = ByteReader(bytes)
         let value = try read(&reader)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
         return value
     }
 
@@ -120,7 +120,7 @@ import Testing
             let statuses = try reader.readArray(upTo: 9, "schedules") { reader throws(WireError) in
                 try reader.readScheduleStatus()
             }
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
             return statuses
         }
         #expect(try decode(bytes, earlier) == [status([fired]), status([fired])])
@@ -137,7 +137,7 @@ import Testing
             metadata: [.init(key: "a", value: "b")], fairnessKey: "f")
         #expect(try TaskSpec(encoded: spec.encoded) == spec)
         let task = spec.makeSpec(
-            forFiring: Firing(schedule: "s", version: 3, time: Timestamp(milliseconds: 5000)), delay: 2)
+            forFiring: Firing(schedule: "s", version: 3, time: Timestamp(milliseconds: 5000)), delayMilliseconds: 2)
         #expect(try TaskSpec(encoded: task.encoded).firing == task.firing)
         #expect(throws: WireError.self) { try TaskSpec(encoded: spec.encoded + [0]) }
     }

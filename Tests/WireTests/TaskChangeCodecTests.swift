@@ -19,7 +19,7 @@ import Testing
     ) throws(WireError) -> Value {
         var reader = ByteReader(bytes[...], now: Instant(nanoseconds: 1))
         let value = try read(&reader)
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
         return value
     }
 

@@ -88,7 +88,7 @@ import Testing
     static func decoded(_ bytes: [UInt8]) throws(WireError) -> ViewMessage {
         var reader = ByteReader(bytes)
         let message = try reader.readViewMessage()
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
         return message
     }
 
@@ -98,7 +98,7 @@ import Testing
         writer.writeView(Self.sample)
         var reader = ByteReader(writer.bytes)
         let view = try reader.readView()
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
         #expect(view == Self.sample)
         #expect(view.digest == Self.sample.digest)
     }
@@ -210,11 +210,11 @@ import Testing
     }()
 
     @Test(arguments: records) func recordSurvivesRoundTrip(record: VoterRecord) throws {
-        #expect(try VoterRecord(fileBytes: record.fileBytes()) == record)
+        #expect(try VoterRecord(fileBytes: record.encodedFileContents()) == record)
     }
 
     @Test(arguments: records) func everyChangedByteIsDetected(record: VoterRecord) {
-        let bytes = record.fileBytes()
+        let bytes = record.encodedFileContents()
         for index in bytes.indices {
             for bit in [0, 3, 7] {
                 var changed = bytes
@@ -225,7 +225,7 @@ import Testing
     }
 
     @Test(arguments: records) func tornFileIsNeverReadAsEmptyRecord(record: VoterRecord) {
-        let bytes = record.fileBytes()
+        let bytes = record.encodedFileContents()
         for length in 0..<bytes.count {
             #expect(throws: VoterRecordError.self) { try VoterRecord(fileBytes: Array(bytes[..<length])) }
         }
@@ -239,14 +239,15 @@ import Testing
     }
 
     @Test func unknownVersionIsReported() {
-        var bytes = Self.records[0].fileBytes()
+        var bytes = Self.records[0].encodedFileContents()
         bytes[8] = UInt8(Format.current) + 1
         #expect(throws: VoterRecordError.unknownVersion(bytes[8])) { try VoterRecord(fileBytes: bytes) }
     }
 
     @Test func fileMatchesGoldenBytes() {
         let content = "0000000000000001" + "000000"
-        let hex = Self.records[0].fileBytes().map { String($0 >> 4, radix: 16) + String($0 & 15, radix: 16) }.joined()
+        let hex = Self.records[0].encodedFileContents().map { String($0 >> 4, radix: 16) + String($0 & 15, radix: 16) }
+            .joined()
         #expect(hex == "6170757376696577" + "02" + "0000000b" + content + "d1541d7c70732ed9")
     }
 }

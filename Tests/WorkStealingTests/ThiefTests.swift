@@ -114,7 +114,7 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
         #expect(first.count == 1)
         let before = thief.makeStealRequests(for: localLoad(free: 0), at: instantAtSeconds(0.01))
         #expect(before.isEmpty)
-        thief.recordGrant(1, from: node(2), load: LoadDigest(ready: 98))
+        thief.recordGrant(taskCount: 1, from: node(2), load: LoadDigest(ready: 98))
         let after = thief.makeStealRequests(for: localLoad(free: 0), at: instantAtSeconds(0.02))
         #expect(after.count == 1)
     }
@@ -157,86 +157,86 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
 @Suite struct StealRequestQueueTests {
     @Test func requestsAreServedInArrivalOrder() {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 3, minimumPriority: 1, at: .zero)
-        queue.enqueueRequest(from: node(3), wanted: 3, minimumPriority: 1, at: .zero)
-        let before = queue.nextRequest(ready: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), taskCount: 3, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(3), taskCount: 3, minimumPriority: 1, at: .zero)
+        let before = queue.nextRequest(readyTaskCount: 1, at: .zero)
         #expect(before?.request.thief == node(2))
-        queue.recordGrant(1, remaining: 1)
-        let after = queue.nextRequest(ready: 1, at: .zero)
+        queue.recordGrant(taskCount: 1, remainingReadyTasks: 1)
+        let after = queue.nextRequest(readyTaskCount: 1, at: .zero)
         #expect(after?.request.thief == node(3))
     }
 
     @Test func partlyServedRequestStaysQueuedOnlyIfNoTasksRemain() {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 3, minimumPriority: 1, at: .zero)
-        queue.recordGrant(1, remaining: 0)
-        let result = queue.nextRequest(ready: 9, at: .zero)
+        queue.enqueueRequest(from: node(2), taskCount: 3, minimumPriority: 1, at: .zero)
+        queue.recordGrant(taskCount: 1, remainingReadyTasks: 0)
+        let result = queue.nextRequest(readyTaskCount: 9, at: .zero)
         #expect(result?.request.wanted == 2)
-        queue.recordGrant(1, remaining: 8)
+        queue.recordGrant(taskCount: 1, remainingReadyTasks: 8)
         #expect(queue.isEmpty)
     }
 
     @Test(arguments: [(ready: 1, limit: 1), (2, 1), (3, 1), (30, 10), (300, 50)])
     func grantIsLimitedToAFairShareOfReadyTasks(ready: Int, limit: Int) {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 50, minimumPriority: 1, at: .zero)
-        queue.enqueueRequest(from: node(3), wanted: 50, minimumPriority: 1, at: .zero)
-        let result = queue.nextRequest(ready: ready, at: .zero)
+        queue.enqueueRequest(from: node(2), taskCount: 50, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(3), taskCount: 50, minimumPriority: 1, at: .zero)
+        let result = queue.nextRequest(readyTaskCount: ready, at: .zero)
         #expect(result?.limit == limit)
     }
 
     @Test func requestStaysQueuedWhileNoTaskIsReady() {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 1, minimumPriority: 1, at: .zero)
-        let result = queue.nextRequest(ready: 0, at: .zero)
+        queue.enqueueRequest(from: node(2), taskCount: 1, minimumPriority: 1, at: .zero)
+        let result = queue.nextRequest(readyTaskCount: 0, at: .zero)
         #expect(result == nil)
         #expect(!queue.isEmpty)
     }
 
     @Test func requestExpiresAfterOneSecond() {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 1, minimumPriority: 1, at: .zero)
-        let before = queue.nextRequest(ready: 1, at: instantAtSeconds(0.99))
+        queue.enqueueRequest(from: node(2), taskCount: 1, minimumPriority: 1, at: .zero)
+        let before = queue.nextRequest(readyTaskCount: 1, at: instantAtSeconds(0.99))
         #expect(before != nil)
-        let after = queue.nextRequest(ready: 1, at: instantAtSeconds(1))
+        let after = queue.nextRequest(readyTaskCount: 1, at: instantAtSeconds(1))
         #expect(after == nil)
         #expect(queue.isEmpty)
     }
 
     @Test func aLaterRequestReplacesTheEarlierOne() {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 1, minimumPriority: 1, at: .zero)
-        queue.enqueueRequest(from: node(2), wanted: 9, minimumPriority: 7, at: .zero)
-        let before = queue.nextRequest(ready: 100, at: .zero)
+        queue.enqueueRequest(from: node(2), taskCount: 1, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), taskCount: 9, minimumPriority: 7, at: .zero)
+        let before = queue.nextRequest(readyTaskCount: 100, at: .zero)
         #expect(before?.request.wanted == 9)
-        let after = queue.nextRequest(ready: 100, at: .zero)
+        let after = queue.nextRequest(readyTaskCount: 100, at: .zero)
         #expect(after?.request.minimumPriority == 7)
-        queue.enqueueRequest(from: node(2), wanted: 0, minimumPriority: 1, at: .zero)
+        queue.enqueueRequest(from: node(2), taskCount: 0, minimumPriority: 1, at: .zero)
         #expect(queue.isEmpty)
     }
 
     @Test func fullyServedRequestIsRemoved() {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 2, minimumPriority: 1, at: .zero)
-        queue.recordGrant(2, remaining: 0)
+        queue.enqueueRequest(from: node(2), taskCount: 2, minimumPriority: 1, at: .zero)
+        queue.recordGrant(taskCount: 2, remainingReadyTasks: 0)
         #expect(queue.isEmpty)
     }
 
     @Test func removingAThiefDropsItsRequest() {
         var queue = StealRequestQueue()
-        queue.enqueueRequest(from: node(2), wanted: 2, minimumPriority: 1, at: .zero)
-        queue.remove(node(2))
+        queue.enqueueRequest(from: node(2), taskCount: 2, minimumPriority: 1, at: .zero)
+        queue.removeRequest(from: node(2))
         #expect(queue.isEmpty)
     }
 
     @Test func queuedRequestsAreLimitedInNumber() {
         var queue = StealRequestQueue()
         for number in 0..<Limits.members + 10 {
-            queue.enqueueRequest(from: node(number), wanted: 1, minimumPriority: 1, at: .zero)
+            queue.enqueueRequest(from: node(number), taskCount: 1, minimumPriority: 1, at: .zero)
         }
         var served = 0
-        while queue.nextRequest(ready: 1, at: .zero) != nil {
-            queue.recordGrant(1, remaining: 1)
+        while queue.nextRequest(readyTaskCount: 1, at: .zero) != nil {
+            queue.recordGrant(taskCount: 1, remainingReadyTasks: 1)
             served += 1
         }
         #expect(served == Limits.members)

@@ -31,9 +31,10 @@ extension Client {
             bodies = bodies.dropFirst(part.count)
             let results: [BatchRequest.Response.Result]
             do {
-                results = try await TracePropagation.withSubmitSpan(Parameters.taskType) {
+                results = try await TracePropagation.withSubmitSpan(taskType: Parameters.taskType) {
                     try await BatchRequest.submit(
-                        part.map(\.json), to: cluster, DeclaredTypes.header(of: Parameters.self))
+                        encodedTasks: part.map(\.json), to: cluster,
+                        headers: DeclaredTypes.header(declaring: Parameters.self))
                 }
             } catch let error where !(error is CancellationError) {
                 for body in part + bodies { refused[body.index] = error }
@@ -48,7 +49,7 @@ extension Client {
                         ?? Unavailable(reason: "the response has neither an ID nor an error for this task") : nil
                 if refused[body.index] is Unavailable { retryable.append(body) }
             }
-            if try await backoff.waitBeforeRetry(pending: retryable.count, of: part.count) {
+            if try await backoff.waitAndShouldContinue(pendingTasks: retryable.count, outOf: part.count) {
                 bodies = retryable + bodies
             }
         }
@@ -89,7 +90,8 @@ private enum BatchRequest {
         var results: [Result]
     }
 
-    /// The maximum number of tasks that a node accepts per request. `maxBytes` is half of the node's 16 MiB body limit.
+    /// The maximum number of tasks that a node accepts in one batch request. The size limit, `maxBytes`, is half of the
+    /// node's 16 MiB limit for a request body.
     private static let maxTasks = 10_000
     private static let maxBytes = 8 << 20
 
@@ -104,12 +106,12 @@ private enum BatchRequest {
     }
 
     static func submit(
-        _ bodies: [Data], to cluster: any ClusterTransport, _ headers: [String: String]
+        encodedTasks bodies: [Data], to cluster: any ClusterTransport, headers: [String: String]
     ) async throws -> [Response.Result] {
         let body = Data.jsonArray(of: bodies)
         // Writing many tasks to disk takes longer than writing one.
         let response = try await cluster.sendWithRetry(
-            "POST", "/api/tasks/batch", body, headers: headers, wait: .seconds(20))
+            "POST", "/api/tasks/batch", body, headers: headers, extraResponseTime: .seconds(20))
         let results = try JSONDecoder().decode(Response.self, from: response).results
         guard results.count == bodies.count else {
             throw Unavailable(reason: "the batch response has \(results.count) results, expected \(bodies.count)")
@@ -124,8 +126,9 @@ private struct ResubmitBackoff {
     private var delay = Duration.milliseconds(50)
     private var deadline = ContinuousClock.now + timeout
 
-    /// Sleeps before a retry if any tasks are pending. Returns false if no task has been accepted for `timeout`.
-    mutating func waitBeforeRetry(pending count: Int, of all: Int) async throws -> Bool {
+    /// Sleeps before the next retry if any tasks are still pending. Returns false if the caller should give up, because
+    /// no task has been accepted within `timeout`.
+    mutating func waitAndShouldContinue(pendingTasks count: Int, outOf all: Int) async throws -> Bool {
         if count < all { self = ResubmitBackoff() }
         guard count > 0 else { return true }
         guard .now + delay < deadline else { return false }

@@ -8,7 +8,7 @@ public import Foundation
 ///     try await client.complete(approval.id, with: true)
 public struct Approval<Output: Codable & Sendable>: TaskParameters {
     public static var taskType: String { "apus.wait" }
-    /// The prompt shown to whoever reviews the task.
+    /// The prompt shown to the person who approves or rejects the task, or `nil` for no prompt.
     public var question: String?
 
     public init(_ question: String? = nil) { self.question = question }
@@ -23,19 +23,22 @@ extension Client {
     /// - Throws: `Refused` if the task is not an `Approval`, or if its dependencies have not finished.
     @discardableResult
     public func complete(_ id: String, with result: some Encodable & Sendable = NoOutput()) async throws -> Bool {
-        try await postCompletion("/api/tasks/\(try Self.escapedPathSegment(id))/complete", ["result": result])
+        try await postAndReturnWhetherRecorded(
+            to: "/api/tasks/\(try Self.escapedPathSegment(id))/complete", body: ["result": result])
     }
 
-    /// Fails an `Approval`. Returns and throws like `complete(_:with:)`.
+    /// Fails an `Approval` with an error.
     ///
     /// - Parameters:
     ///   - id: The ID of the task.
     ///   - message: The error message.
     ///   - type: A machine-readable error type.
+    /// - Returns: `false` if the task had already finished.
+    /// - Throws: `Refused` if the task is not an `Approval`, or if its dependencies have not finished.
     @discardableResult
     public func fail(_ id: String, message: String, type: String = "rejected") async throws -> Bool {
-        try await postCompletion(
-            "/api/tasks/\(try Self.escapedPathSegment(id))/fail", ["type": type, "message": message])
+        try await postAndReturnWhetherRecorded(
+            to: "/api/tasks/\(try Self.escapedPathSegment(id))/fail", body: ["type": type, "message": message])
     }
 
     /// Sends a signal to the tasks that are waiting for it, or that start waiting for it within `ttl`.
@@ -50,7 +53,8 @@ extension Client {
         async throws -> Bool
     {
         let query = ttl.map { "?ttl=\($0.components.seconds)" } ?? ""
-        return try await postCompletion("/api/signals/\(try Self.escapedPathSegment(name))" + query, value)
+        return try await postAndReturnWhetherRecorded(
+            to: "/api/signals/\(try Self.escapedPathSegment(name))" + query, body: value)
     }
 
     /// Stores a file of up to 12 MB in the cluster, where every node and worker can read it.
@@ -67,7 +71,7 @@ extension Client {
         let query = fields.compactMap { $0 }.joined(separator: "&")
         let response = try await cluster.sendWithRetry(
             "POST", "/api/files" + (query.isEmpty ? "" : "?" + query), content, headers: ["Content-Type": contentType],
-            wait: Self.fileTransferTimeout)
+            extraResponseTime: Self.fileTransferTimeout)
         return try JSONDecoder().decode(AcceptedResponse.self, from: response).id
     }
 
@@ -76,13 +80,13 @@ extension Client {
     /// - Throws: `Refused` if the file does not exist or has expired.
     public func download(_ id: String) async throws -> Data {
         try await cluster.sendWithRetry(
-            "GET", "/api/files/\(try Self.escapedPathSegment(id))", wait: Self.fileTransferTimeout)
+            "GET", "/api/files/\(try Self.escapedPathSegment(id))", extraResponseTime: Self.fileTransferTimeout)
     }
 
-    /// Extra time that a file transfer may take, compared with other requests.
+    /// The time added to the normal request timeout for a file upload or download.
     private static let fileTransferTimeout = Duration.seconds(50)
 
-    private func postCompletion(_ path: String, _ body: some Encodable) async throws -> Bool {
+    private func postAndReturnWhetherRecorded(to path: String, body: some Encodable) async throws -> Bool {
         let response = try await cluster.sendWithRetry("POST", path, try JSON.encoder(hasTextDates: true).encode(body))
         return try JSONDecoder().decode(CompletionResponse.self, from: response).recorded
     }
@@ -91,7 +95,8 @@ extension Client {
     /// the URL of a web page.
     static func escapedPathSegment(_ name: String) throws -> String {
         let plain = CharacterSet(charactersIn: "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
-        // A proxy may decode the escapes, and then resolve dot segments to a different route.
+        // Names with a `.` or `..` segment are rejected. A proxy may decode the escaped slashes and resolve those
+        // segments, which would send the request to a different route.
         let hasDots = name.utf8.split(separator: UInt8(ascii: "/")).contains { "..".utf8.starts(with: $0) }
         guard !name.isEmpty, !hasDots, let text = name.addingPercentEncoding(withAllowedCharacters: plain) else {
             throw Refused(status: 0, detail: "\"\(name)\" is not a valid name or ID")

@@ -23,7 +23,8 @@ extension Client {
         overlap: Schedule.Overlap = .skip, catchUp: Schedule.CatchUp = .none, jitter: Duration = .zero,
         isPaused: Bool? = nil
     ) async throws -> Schedule {
-        // Omitting the field would apply the default and resume a paused schedule.
+        // Send the current paused state if the caller gave none. Without the `paused` field, the cluster would resume a
+        // paused schedule.
         let paused = if let isPaused { isPaused } else { try await schedule(name)?.isPaused ?? false }
         let body = ScheduleRequestBody(
             times: times, jitter: jitter.seconds, overlap: overlap, catchUp: catchUp, paused: paused,
@@ -31,7 +32,7 @@ extension Client {
         let response = try await cluster.sendWithRetry(
             "PUT", Schedule.urlPath(forName: name),
             try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(body),
-            headers: DeclaredTypes.header(of: DeclaredTypes.taskTypes(in: parameters)))
+            headers: DeclaredTypes.header(declaring: DeclaredTypes.taskTypes(in: parameters)))
         return try JSON.decoder().decode(Schedule.self, from: response)
     }
 

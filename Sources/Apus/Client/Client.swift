@@ -23,8 +23,8 @@ public struct Client: Sendable {
     ) async throws -> TaskHandle<Parameters> {
         let body = try Submission(parameters, options.merging(defaults: Parameters.options).withIdempotencyKey())
             .encodedJSON()
-        let headers = DeclaredTypes.header(of: DeclaredTypes.taskTypes(in: parameters))
-        let response = try await TracePropagation.withSubmitSpan(Parameters.taskType) {
+        let headers = DeclaredTypes.header(declaring: DeclaredTypes.taskTypes(in: parameters))
+        let response = try await TracePropagation.withSubmitSpan(taskType: Parameters.taskType) {
             try await cluster.sendWithRetry("POST", "/api/tasks", body, headers: headers)
         }
         return TaskHandle(id: try JSONDecoder().decode(AcceptedResponse.self, from: response).id, cluster: cluster)

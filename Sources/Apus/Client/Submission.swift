@@ -32,8 +32,8 @@ extension TaskOptions {
         guard idempotencyKey == nil else { return self }
         var options = self
         options.idempotencyKey = UUID().uuidString
-        // The key is needed only for retries. Nodes can hold a few million keys, so keeping each for a day would be too
-        // long.
+        // A generated key is needed only while the request is retried, so it expires after 10 minutes. The default of
+        // one day could exhaust a node's capacity of a few million keys.
         options.idempotencyWindow = idempotencyWindow ?? 600
         return options
     }
@@ -42,17 +42,19 @@ extension TaskOptions {
 /// Builds the `Apus-Declared` header, which marks task types as declared in code. The cluster then accepts their tasks
 /// before any worker has served them, but still rejects a type that was misspelled by hand.
 enum DeclaredTypes {
-    static func header<Parameters: TaskParameters>(of type: Parameters.Type) -> [String: String] {
-        header(of: [type.taskType])
+    static func header<Parameters: TaskParameters>(declaring type: Parameters.Type) -> [String: String] {
+        header(declaring: [type.taskType])
     }
 
-    /// Returns the header for these types. Built-in `apus.` types are omitted, because they must not be declared.
-    static func header(of types: Set<String>) -> [String: String] {
+    /// Returns the `Apus-Declared` header for the given task types, or no header if none needs declaring. Built-in
+    /// `apus.` types are omitted, because they must not be declared.
+    static func header(declaring types: Set<String>) -> [String: String] {
         let names = types.filter { !$0.hasPrefix("apus.") }.sorted().map(StructuredField.encodeString)
         return names.isEmpty ? [:] : ["Apus-Declared": names.joined(separator: ", ")]
     }
 
-    /// Returns the type of a task, or the types in the nested workflow that it starts.
+    /// Returns the task types that submitting `task` involves: its own type or, for a nested workflow, the types of the
+    /// workflow's steps.
     static func taskTypes<Parameters: TaskParameters>(in task: Parameters) -> Set<String> {
         (task as? NestedWorkflow)?.types ?? [Parameters.taskType]
     }

@@ -15,11 +15,13 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
         let deadline = ContinuousClock.now + timeout
         while true {
             let wait = min(max(deadline - ContinuousClock.now, .zero), .seconds(20))
-            let response = try await cluster.sendWithRetry("GET", "\(path)?wait=\(wait.seconds)", wait: wait)
+            let response = try await cluster.sendWithRetry(
+                "GET", "\(path)?wait=\(wait.seconds)", extraResponseTime: wait)
             let state = try JSONDecoder().decode(TaskState.self, from: response)
             switch state.status {
             case "completed":
-                // A lost result is reported as null, which is also a valid result, so check the error first.
+                // The API reports a lost result as null, but null is also a valid result. Only the error distinguishes
+                // the two.
                 if let error = state.error, error.type == "result_lost" {
                     throw TaskFailed(id: id, status: state.status, failure: (error.type, error.message))
                 }

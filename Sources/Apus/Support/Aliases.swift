@@ -1,5 +1,5 @@
-// Released names that programs may still use. They are not deprecated, because a deprecation warning would break builds
-// that treat warnings as errors.
+// Former public names, kept so that existing programs still compile. They are not marked as deprecated, because a
+// deprecation warning would break builds that treat warnings as errors.
 
 /// An alias for `WaitTimedOut`.
 public typealias StillOpen = WaitTimedOut

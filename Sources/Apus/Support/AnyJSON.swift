@@ -14,17 +14,17 @@ package enum AnyJSON: Codable, Sendable {
         let value = try decoder.singleValueContainer()
         if value.decodeNil() {
             self = .null
-        } else if let bool = value.decodeIfMatching(as: Bool.self) {
+        } else if let bool = value.decodeIfTypeMatches(Bool.self) {
             self = .bool(bool)
-        } else if let integer = value.decodeIfMatching(as: Int64.self) {
+        } else if let integer = value.decodeIfTypeMatches(Int64.self) {
             self = .integer(integer)
-        } else if let unsigned = value.decodeIfMatching(as: UInt64.self) {
+        } else if let unsigned = value.decodeIfTypeMatches(UInt64.self) {
             self = .unsigned(unsigned)
-        } else if let number = value.decodeIfMatching(as: Double.self) {
+        } else if let number = value.decodeIfTypeMatches(Double.self) {
             self = .number(number)
-        } else if let text = value.decodeIfMatching(as: String.self) {
+        } else if let text = value.decodeIfTypeMatches(String.self) {
             self = .text(text)
-        } else if let array = value.decodeIfMatching(as: [AnyJSON].self) {
+        } else if let array = value.decodeIfTypeMatches([AnyJSON].self) {
             self = .array(array)
         } else {
             self = .object(try value.decode([String: AnyJSON].self))

@@ -30,7 +30,7 @@ package enum JSON {
         let decoder = JSONDecoder()
         decoder.dateDecodingStrategy = .custom { decoder in
             let value = try decoder.singleValueContainer()
-            if let seconds = value.decodeIfMatching(as: Double.self) {
+            if let seconds = value.decodeIfTypeMatches(Double.self) {
                 return Date(timeIntervalSinceReferenceDate: seconds)
             }
             let text = try value.decode(String.self)
@@ -46,9 +46,9 @@ package enum JSON {
     }
 
     /// The `userInfo` key of an `AtomicFlag` that the decoder sets when it reads a date encoded as a string.
-    static let textDatesKey = userInfoKey("dates")
+    static let textDatesKey = userInfoKey(named: "dates")
 
-    static func userInfoKey(_ name: String) -> CodingUserInfoKey {
+    static func userInfoKey(named name: String) -> CodingUserInfoKey {
         guard let key = CodingUserInfoKey(rawValue: name) else {
             preconditionFailure("every string is a valid CodingUserInfoKey")
         }
@@ -74,7 +74,7 @@ extension Data {
     /// - Parameters:
     ///   - name: The member's name, which must not need escaping.
     ///   - value: The member's value, encoded as JSON.
-    func addingJSONMember(_ name: String, _ value: Data) -> Data {
+    func addingJSONMember(_ name: String, encodedValue value: Data) -> Data {
         var object = Data(dropLast())
         object.append(contentsOf: "\(count > 2 ? "," : "")\"\(name)\":".utf8)
         object.append(value)
@@ -97,9 +97,10 @@ extension Date {
         let form = /(\d{4}-\d\d-\d\d)[Tt ]((?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(\.\d+)?([Zz]|[+-]\d\d:\d\d)/
         guard let match = text.wholeMatch(of: form) else { return nil }
         let (_, day, time, fraction, zone) = match.output
-        // Dropped: nil reports the parse failure.
+        // Dropped: the parse error, because a nil result makes the initializer fail.
         func parseISO8601(_ text: String) -> Date? { try? Date(text, strategy: .iso8601) }
-        // The parser would accept February 30 as a day in March.
+        // Format the parsed day and compare it with the input, because the parser would accept February 30 as a day in
+        // March.
         guard let midnight = parseISO8601("\(day)T00:00:00Z"), midnight.rfc3339.hasPrefix(day),
             let date = parseISO8601("\(day)T\(time)\(zone.uppercased())")
         else { return nil }

@@ -17,19 +17,19 @@ package enum TracePropagation {
     }
 
     /// Runs a submission request inside a producer span.
-    static func withSubmitSpan<Value>(_ taskType: String, _ request: () async throws -> Value) async throws -> Value {
+    static func withSubmitSpan<Value>(taskType: String, _ request: () async throws -> Value) async throws -> Value {
         try await withSpan("submit \(taskType)", ofKind: .producer) { span in
-            setMessagingAttributes(span, operation: "send", taskType)
+            setMessagingAttributes(on: span, operation: "send", taskType: taskType)
             return try await request()
         }
     }
 
     /// Runs an attempt's handler inside a consumer span.
-    static func withProcessSpan(_ task: LeasedTask, _ handler: () async -> HandlerOutcome) async -> HandlerOutcome {
+    static func withHandlerSpan(for task: LeasedTask, _ handler: () async -> HandlerOutcome) async -> HandlerOutcome {
         var context = InstrumentationContext.topLevel
         InstrumentationSystem.instrument.extract(task.metadata, into: &context, using: DictionaryCarrier())
         return await withSpan("process \(task.taskType)", context: context, ofKind: .consumer) { span in
-            setMessagingAttributes(span, operation: "process", task.taskType)
+            setMessagingAttributes(on: span, operation: "process", taskType: task.taskType)
             span.attributes["messaging.message.id"] = task.id
             span.attributes["apus.queue"] = task.queue
             span.attributes["apus.attempt"] = task.attempt
@@ -43,7 +43,7 @@ package enum TracePropagation {
     }
 
     /// Sets the attributes defined by OpenTelemetry's semantic conventions for messaging.
-    private static func setMessagingAttributes(_ span: any Span, operation: String, _ taskType: String) {
+    private static func setMessagingAttributes(on span: any Span, operation: String, taskType: String) {
         span.attributes["messaging.system"] = "apus"
         span.attributes["messaging.operation.type"] = operation
         span.attributes["messaging.destination.name"] = taskType

@@ -6,8 +6,8 @@ public struct Parent: Sendable {
     /// `completed`, `failed`, `cancelled`, `expired` or `lost`, or `nil` if the dependency was still unfinished when
     /// the running task was released to start.
     public let status: String?
-    /// The dependency's step name in its workflow. It is set only for dependencies that `TaskContext.results()` fetches
-    /// in pages.
+    /// The dependency's step name in its workflow, or `nil` unless `TaskContext.results()` fetched the dependency in a
+    /// page.
     public let ref: String?
     private let inlineResult: AnyJSON?
     private let cluster: any ClusterTransport
@@ -31,7 +31,8 @@ public struct Parent: Sendable {
             ref = try container.decodeIfPresent(String.self, forKey: .ref)
             signal = try container.decodeIfPresent(String.self, forKey: .signal)
             error = try container.decodeIfPresent(Failure.self, forKey: .error)
-            // In a page, `null` is the actual result. Fetching it again would cost one request per step of a group.
+            // A dependency with a step name comes from a paged list, in which `null` is the actual result, not an
+            // omitted one. Keeping the null avoids one extra request per step of a group.
             if result == nil, ref != nil, container.contains(.result) { result = .null }
         }
     }

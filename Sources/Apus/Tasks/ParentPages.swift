@@ -17,7 +17,8 @@ extension TaskContext {
 /// An asynchronous sequence of a task's dependencies, returned by `TaskContext.results()`.
 public struct ParentPages: AsyncSequence, Sendable {
     let inlineParents: [Parent]
-    /// The route that lists the dependencies. Nil if `inlineParents` has them all.
+    /// The API path that lists the task's dependencies page by page. Nil if `inlineParents` already contains every
+    /// dependency.
     let path: String?
     let cluster: any ClusterTransport
 

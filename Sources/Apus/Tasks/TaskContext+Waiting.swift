@@ -12,7 +12,8 @@ public struct Later: Error, Sendable {
     public let signals: [String]
     /// The IDs of the tasks to wait for.
     public let tasks: [String]
-    /// Whether any one of the signals and tasks ends the wait, instead of all of them.
+    /// Whether the wait ends as soon as one signal arrives or one task finishes. If `false`, the task waits for all of
+    /// them.
     public let isAny: Bool
 
     /// Creates a suspension. Over all of its attempts, one run of a task can wait for up to 100 distinct signals and
@@ -25,7 +26,7 @@ public struct Later: Error, Sendable {
     }
 }
 
-/// The `wait` member of an encoded outcome.
+/// The JSON form of a handler's request to suspend its task, sent as the `wait` member of the attempt's outcome.
 package struct SuspensionBody: Codable, Sendable {
     package var seconds: Double?
     package var signals: [String]

@@ -5,11 +5,12 @@ extension TaskOptions {
     public struct Unique: Encodable, Hashable, Sendable {
         /// How long duplicates are merged into the existing task.
         public enum Until: Encodable, Hashable, Sendable {
-            /// Until the task starts. A later submission creates a new task, which runs after this one.
+            /// Duplicates are merged until the task starts. A later submission creates a new task, which runs after
+            /// this one.
             case start
-            /// Until the task finishes.
+            /// Duplicates are merged until the task finishes.
             case end
-            /// For this many seconds after the task was submitted.
+            /// Duplicates are merged for this many seconds after the task was submitted.
             case seconds(Double)
 
             public func encode(to encoder: any Encoder) throws {

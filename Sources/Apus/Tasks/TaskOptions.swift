@@ -169,8 +169,8 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
             signals: signals ?? fallback.signals, unique: unique ?? fallback.unique)
     }
 
-    /// The options without those that apply only to a single task. Each run of a schedule is a separate task with its
-    /// own start time.
+    /// A copy of the options for use in a schedule, without start times, absolute expiry, deduplication and ordering
+    /// keys, or dependencies. Those options apply to a single task, but a schedule submits a new task for every run.
     var applicableToSchedule: TaskOptions {
         var options = self
         (options.delay, options.runAt, options.expiresAt) = (nil, nil, nil)
@@ -184,11 +184,12 @@ extension TaskOptions {
     /// The backoff between retries. Times are in seconds, and `nil` selects the built-in default.
     public struct RetryPolicy: Codable, Hashable, Sendable {
         private var backoff: String
-        /// The delay before the first retry.
+        /// The delay before the first retry, in seconds, or `nil` for the default.
         public private(set) var base: Double?
-        /// The maximum delay.
+        /// The maximum delay between retries, in seconds, or `nil` for the default.
         public private(set) var max: Double?
-        /// The random variation of each delay. For example, 0.2 means up to 20% longer or shorter.
+        /// The random variation of each delay, or `nil` for the default. For example, 0.2 means up to 20% longer or
+        /// shorter.
         public private(set) var jitter: Double?
 
         /// A delay that starts at `base` and doubles with each retry.
@@ -210,7 +211,7 @@ extension TaskOptions {
         public static let immediate = RetryPolicy(backoff: "none")
 
         /// Returns the delay after the given number of attempts, without jitter.
-        package func delaySeconds(after attempts: Int) -> Double {
+        package func delaySeconds(afterAttempts attempts: Int) -> Double {
             let base = base ?? 1
             let delay =
                 switch backoff {

@@ -12,19 +12,20 @@ package protocol ClusterTransport: Sendable {
 
     /// Sends a request, and retries on other nodes until it succeeds or `timeout` elapses.
     ///
-    /// - Parameter wait: Extra time that the response may take, for example for a long poll.
+    /// - Parameter extraResponseTime: The time added to the timeout of each try, for example for a long poll.
     func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        wait: Duration
+        extraResponseTime: Duration
     ) async throws -> Data
 }
 
 extension ClusterTransport {
     func sendWithRetry(
         _ method: String, _ path: String, _ body: Data? = nil, headers: [String: String] = [:],
-        wait: Duration = .zero
+        extraResponseTime: Duration = .zero
     ) async throws -> Data {
-        try await sendWithRetry(method, path, body, headers: headers, within: .seconds(30), wait: wait)
+        try await sendWithRetry(
+            method, path, body, headers: headers, within: .seconds(30), extraResponseTime: extraResponseTime)
     }
 }
 
@@ -32,8 +33,8 @@ extension LeaseResponseBody.GrantedLease {
     /// Runs the task's handler and returns its outcome.
     ///
     /// - Parameter stopFlag: Set when the worker is shutting down.
-    func run(
-        at cluster: any ClusterTransport, _ logger: Logger, batchPosition: (place: Int, count: Int)? = nil,
+    func runHandler(
+        cluster: any ClusterTransport, logger: Logger, batchPosition: (place: Int, count: Int)? = nil,
         stopFlag: AtomicFlag = AtomicFlag()
     ) async -> HandlerOutcome {
         var logger = logger
@@ -47,7 +48,7 @@ extension LeaseResponseBody.GrantedLease {
             client: Client(cluster: cluster), checkpoint: task.checkpoint, awaited: task.awaited,
             hasPagedParents: task.hasPagedParents, progressReporter: ProgressReporter(lease, at: cluster),
             batchPosition: batchPosition, stopFlag: stopFlag)
-        return await TracePropagation.withProcessSpan(task) { await HandlerOutcome(running: task, context) }
+        return await TracePropagation.withHandlerSpan(for: task) { await HandlerOutcome(running: task, context) }
     }
 }
 
@@ -56,10 +57,11 @@ extension Handlers {
     ///
     /// - Parameters:
     ///   - response: A response body of `POST /api/leases`.
-    ///   - isLastBatch: True if no more tasks will follow, so a chunk must not wait to fill.
+    ///   - isLastBatch: True if no more tasks will follow, so a handler that takes tasks in chunks must not wait for a
+    ///     full chunk.
     /// - Returns: The encoded outcome of each lease, in order, as a worker would report it.
     package func runLeasedTasks(
-        _ response: Data, at cluster: any ClusterTransport, _ logger: Logger, isLastBatch: Bool = false
+        in response: Data, cluster: any ClusterTransport, logger: Logger, isLastBatch: Bool = false
     ) async throws -> [Data] {
         let leases = try LeaseResponseBody(response, for: self).leases
         let count = leases.count { $0.task.isDecodable }
@@ -69,7 +71,8 @@ extension Handlers {
                     let batchPosition = isLastBatch ? (index, count) : nil
                     return (
                         index,
-                        await leased.run(at: cluster, logger, batchPosition: batchPosition).encoded(lease: leased.lease)
+                        await leased.runHandler(cluster: cluster, logger: logger, batchPosition: batchPosition)
+                            .encodedJSON(lease: leased.lease)
                     )
                 }
             }

@@ -19,13 +19,13 @@ final class HTTPTransport: ClusterTransport {
     ///   - nodes: URLs such as `http://127.0.0.1:8000`. If empty, the comma-separated URLs in `APUS_URL` are used.
     ///   - token: The API token. If nil, `APUS_TOKEN` is used.
     init(_ nodes: [String], token: String? = nil) {
-        // The value often comes from a secret file, which usually ends with a newline.
+        // Trim the token, because it often comes from a secret file that ends with a newline.
         self.token = (token ?? ProcessInfo.processInfo.environment["APUS_TOKEN"] ?? "")
             .trimmingCharacters(in: .whitespacesAndNewlines)
         let urlList =
             nodes.isEmpty ? (ProcessInfo.processInfo.environment["APUS_URL"] ?? "") : nodes.joined(separator: ",")
-        addresses = Result { () throws(Refused) in try Self.parseURLs(urlList) }
-        // Dropped: the first request throws this error.
+        addresses = Result { () throws(Refused) in try Self.parseNodeURLs(commaSeparated: urlList) }
+        // Dropped: the URL parse error, which stays in `addresses` and is thrown by the first request.
         currentIndex = Mutex((try? addresses.get()).map { Int.random(in: $0.indices) } ?? 0)
         let settings = URLSessionConfiguration.ephemeral
         settings.timeoutIntervalForRequest = 120
@@ -34,7 +34,7 @@ final class HTTPTransport: ClusterTransport {
     }
 
     /// Parses a comma-separated list of node URLs. Throws if the list is empty or has an invalid URL.
-    private static func parseURLs(_ urlList: String) throws(Refused) -> [URL] {
+    private static func parseNodeURLs(commaSeparated urlList: String) throws(Refused) -> [URL] {
         var urls: [URL] = []
         for text in urlList.split(separator: ",") {
             let text = text.trimmingCharacters(in: .whitespaces.union(["/"]))
@@ -57,7 +57,7 @@ final class HTTPTransport: ClusterTransport {
     ) async throws -> Data {
         let urls = try addresses.get()
         let index = currentIndex.withLock { $0 }
-        // Append to the whole URL, because a proxy may serve the nodes under a path prefix.
+        // Append the path to the whole node URL, because a proxy may serve the nodes under a path prefix.
         guard let url = URL(string: urls[index].absoluteString + path) else { throw Refused(status: 0, detail: path) }
         var request = URLRequest(url: url, timeoutInterval: Double(timeout.components.seconds) + 1)
         request.httpMethod = method
@@ -83,27 +83,28 @@ final class HTTPTransport: ClusterTransport {
             (data, response) = try await CancellableRequest(request, in: session).send()
         } catch {
             try Task.checkCancellation()
-            rotateNode(after: index, in: urls)
+            switchToNextNode(afterFailedIndex: index, in: urls)
             throw Unavailable(reason: "\(urls[index]): \(error.localizedDescription)")
         }
         guard let status = (response as? HTTPURLResponse)?.statusCode else {
             throw Unavailable(reason: "\(urls[index]) did not return an HTTP response")
         }
         guard status >= 300 else { return data }
-        let error = ProblemDetails.makeError(status, data)
-        if error is Unavailable { rotateNode(after: index, in: urls) }
+        let error = ProblemDetails.makeError(httpStatus: status, responseBody: data)
+        if error is Unavailable { switchToNextNode(afterFailedIndex: index, in: urls) }
         throw error
     }
 
     package func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        wait: Duration
+        extraResponseTime: Duration
     ) async throws -> Data {
         let deadline = ContinuousClock.now + timeout
         var backoff = Duration.milliseconds(50)
         while true {
             do {
-                return try await sendOnce(method, path, body, headers: headers, within: .seconds(10) + wait)
+                return try await sendOnce(
+                    method, path, body, headers: headers, within: .seconds(10) + extraResponseTime)
             } catch let error as Unavailable {
                 guard ContinuousClock.now + backoff < deadline else { throw error }
             }
@@ -112,7 +113,7 @@ final class HTTPTransport: ClusterTransport {
         }
     }
 
-    private func rotateNode(after index: Int, in urls: [URL]) {
+    private func switchToNextNode(afterFailedIndex index: Int, in urls: [URL]) {
         currentIndex.withLock { if $0 == index { $0 = (index + 1) % urls.count } }
     }
 }

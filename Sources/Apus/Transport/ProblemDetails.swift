@@ -12,20 +12,22 @@ package struct ProblemDetails: Decodable, Sendable {
     private var errors: [FieldError]?
 
     /// Converts an error response to `Unavailable` if a retry may succeed, and to `Refused` otherwise.
-    package static func makeError(_ status: Int, _ response: Data) -> any Error {
-        // Dropped: the HTTP status is reported instead.
+    package static func makeError(httpStatus status: Int, responseBody response: Data) -> any Error {
+        // Dropped: the decoding error, because the error returned below reports the HTTP status.
         if let problem = try? JSONDecoder().decode(ProblemDetails.self, from: response) {
-            return makeError(status, problem.text, isTransient: problem.isKeyPending)
+            return makeError(httpStatus: status, message: problem.text, isTransient: problem.isKeyPending)
         }
-        // Nodes always respond with JSON, so this may be the error page of a proxy whose node is restarting.
+        // Nodes always respond with JSON. Any other body may be the error page of a proxy whose node is restarting, so
+        // a retry may succeed.
         return makeError(
-            status, "unexpected response with HTTP status \(status)", isTransient: !response.isEmpty && status != 413)
+            httpStatus: status, message: "unexpected response with HTTP status \(status)",
+            isTransient: !response.isEmpty && status != 413)
     }
 
     /// The error for one task of a batch: `Unavailable` or `Refused`.
-    var error: any Error { Self.makeError(status ?? 500, text, isTransient: isKeyPending) }
+    var error: any Error { Self.makeError(httpStatus: status ?? 500, message: text, isTransient: isKeyPending) }
 
-    private static func makeError(_ status: Int, _ text: String, isTransient: Bool) -> any Error {
+    private static func makeError(httpStatus status: Int, message text: String, isTransient: Bool) -> any Error {
         guard isTransient || status >= 500 || [408, 421, 429].contains(status) else {
             return Refused(status: status, detail: text)
         }

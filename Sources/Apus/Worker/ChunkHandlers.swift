@@ -55,7 +55,9 @@ extension Handlers {
     ) {
         precondition((1...1000).contains(count), "the chunk size must be between 1 and 1000, got \(count)")
         let chunks = ChunkCollector(count: count, maxWait: maxWait, run: run)
-        register(type, chunkSize: count) { task, context in try await chunks.addToChunkAndWait(task, context) }
+        registerHandler(for: type, chunkSize: count) { task, context in
+            try await chunks.addToChunkAndAwaitResult(task, context: context)
+        }
     }
 }
 
@@ -77,9 +79,9 @@ private actor ChunkCollector<Parameters: TaskParameters> {
     private var lastID = 0
     private var waiting: [Member] = []
     private var flushTimer: Task<Void, Never>?
-    /// The continuations that wait for a result, keyed by member ID.
+    /// The continuation of each task that is waiting for its result, keyed by `Member.id`.
     private var continuations: [Int: CheckedContinuation<Parameters.Output, any Error>] = [:]
-    /// The running handler calls, keyed by the ID of their first member.
+    /// The running handler calls, each keyed by the `Member.id` of the first task in its chunk.
     private var running: [Int: (members: [Int], work: Task<Void, Never>)] = [:]
 
     init(count: Int, maxWait: Duration, run: @escaping Run) {
@@ -88,7 +90,7 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         self.run = run
     }
 
-    func addToChunkAndWait(_ task: Parameters, _ context: TaskContext) async throws -> Parameters.Output {
+    func addToChunkAndAwaitResult(_ task: Parameters, context: TaskContext) async throws -> Parameters.Output {
         lastID += 1
         let id = lastID
         return try await withTaskCancellationHandler {
@@ -96,21 +98,22 @@ private actor ChunkCollector<Parameters: TaskParameters> {
                 continuations[id] = continuation
                 waiting.append(Member(id: id, task: task, context: context))
                 if waiting.count >= min(count, context.batchPosition?.count ?? count) {
-                    runChunk()
+                    runWaitingTasksAsChunk()
                 } else if waiting.count == 1 {
                     flushTimer = Task { [maxWait] in
                         await Task.sleepUnlessCancelled(for: maxWait)
-                        if !Task.isCancelled { runChunk() }
+                        if !Task.isCancelled { runWaitingTasksAsChunk() }
                     }
                 }
             }
         } onCancel: {
-            Task { await cancelMember(id) }
+            Task { await cancelChunkMember(withID: id) }
         }
     }
 
-    /// Removes a cancelled task. A running handler call is cancelled once all its members are.
-    private func cancelMember(_ id: Int) {
+    /// Removes a cancelled task from its chunk. A running handler call is cancelled once every task in its chunk has
+    /// been cancelled.
+    private func cancelChunkMember(withID id: Int) {
         waiting.removeAll { $0.id == id }
         if waiting.isEmpty { flushTimer?.cancel() }
         continuations.removeValue(forKey: id)?.resume(throwing: CancellationError())
@@ -120,7 +123,7 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         }
     }
 
-    private func runChunk() {
+    private func runWaitingTasksAsChunk() {
         flushTimer?.cancel()
         let members = waiting.sorted {
             ($0.context.batchPosition?.place ?? $0.id) < ($1.context.batchPosition?.place ?? $1.id)
@@ -138,15 +141,15 @@ private actor ChunkCollector<Parameters: TaskParameters> {
                 guard results.count == members.count else {
                     throw PermanentError("the handler returned \(results.count) results for \(members.count) tasks")
                 }
-                completeChunk(members, results)
+                deliverResults(to: members, results: results)
             } catch {
-                completeChunk(members, members.map { _ in .failure(error) })
+                deliverResults(to: members, results: members.map { _ in .failure(error) })
             }
         }
         running[first.id] = (members.map(\.id), work)
     }
 
-    private func completeChunk(_ members: [Member], _ results: [Result<Parameters.Output, any Error>]) {
+    private func deliverResults(to members: [Member], results: [Result<Parameters.Output, any Error>]) {
         if let first = members.first { running[first.id] = nil }
         for (member, result) in zip(members, results) {
             continuations.removeValue(forKey: member.id)?.resume(with: result)

@@ -11,10 +11,10 @@ enum HandlerOutcome: Sendable {
 
     /// The size limit of a result: the 16 MiB request limit, minus space for the enclosing JSON.
     private static let maxResultBytes = (16 << 20) - 1024
-    /// The size limit of an error's type name.
+    /// The maximum length of an error's type name, in bytes.
     private static let maxErrorTypeBytes = 60
-    /// The size limit of an error message. Nodes keep 4096 bytes, and earlier versions keep the end of a longer
-    /// message, which lacks the cause.
+    /// The maximum length of an error message, in bytes. It is below the 4096 bytes that nodes store, because older
+    /// nodes keep only the end of a longer message and so lose the cause at its start.
     private static let maxMessageBytes = 4000
     /// The longest retry delay that a node accepts.
     private static let maxRetryDelaySeconds = 86_400.0
@@ -23,7 +23,8 @@ enum HandlerOutcome: Sendable {
     init(running task: LeasedTask, _ context: TaskContext) async {
         do {
             let output = try await task.invocation.get()(context)
-            self = .encodeResult(output, hasTextDates: task.hasTextDates || task.registration?.hasTextDates == true)
+            self = .outcome(
+                encodingResult: output, hasTextDates: task.hasTextDates || task.registration?.hasTextDates == true)
         } catch is CancellationError where Task.isCancelled || context.isStopping {
             self = .released
         } catch let later as Later {
@@ -34,7 +35,8 @@ enum HandlerOutcome: Sendable {
             self = .failed(type: "retry_after", message: error.description, isRetryable: true, after: error.delay)
         } catch {
             var (type, message) = ("\(Swift.type(of: error))", "\(error)")
-            // Filters on the error type must keep matching, so this error is reported under its released name.
+            // Report `WaitTimedOut` under its former name, so that users' existing filters on the error type still
+            // match.
             if error is WaitTimedOut { type = "StillOpen" }
             if !task.isDecodable, let error = error as? DecodingError {
                 type = "invalid_payload"
@@ -47,7 +49,7 @@ enum HandlerOutcome: Sendable {
         }
     }
 
-    private static func encodeResult(_ output: any Encodable & Sendable, hasTextDates: Bool) -> HandlerOutcome {
+    private static func outcome(encodingResult output: any Encodable & Sendable, hasTextDates: Bool) -> HandlerOutcome {
         do {
             let result = try JSON.encoder(hasTextDates: hasTextDates).encode(EncodableValue(value: output))
             guard result.count > maxResultBytes else { return .completed(result) }
@@ -62,15 +64,15 @@ enum HandlerOutcome: Sendable {
         }
     }
 
-    /// Encodes the outcome for the cluster. Error fields are clamped to limits that every node accepts, so that the
-    /// form of an error never changes the task's fate.
-    func encoded(lease: String) -> Data {
+    /// Encodes the outcome as the JSON that a worker reports. An error's type, message and retry delay are clamped to
+    /// limits that every node accepts, so that an oversized error never makes the node reject the outcome.
+    func encodedJSON(lease: String) -> Data {
         let start = Data("{\"lease\":\"\(lease)\",".utf8)
         switch self {
         case .completed(let result): return start + Data("\"result\":".utf8) + result + Data("}".utf8)
         case .released: return start + Data("\"release\":true}".utf8)
         case .suspended(let later):
-            // Dropped: encoding strings and numbers cannot fail.
+            // Dropped: the encoding error, which cannot occur for strings and numbers.
             let text = (try? JSONEncoder().encode(SuspensionBody(later))) ?? Data("{}".utf8)
             return start + Data("\"wait\":".utf8) + text + Data("}".utf8)
         case .failed(let type, let message, let isRetryable, let retryAfter):
@@ -78,7 +80,7 @@ enum HandlerOutcome: Sendable {
             let error = Failure(
                 type: type, message: Self.truncatedMessage(message), retryable: isRetryable,
                 retryAfter: retryAfter.map { min(max($0.seconds, 0), Self.maxRetryDelaySeconds) })
-            // Dropped: encoding strings and numbers cannot fail.
+            // Dropped: the encoding error, which cannot occur for strings and numbers.
             let text = (try? JSONEncoder().encode(error)) ?? Data("{}".utf8)
             return start + Data("\"error\":".utf8) + text + Data("}".utf8)
         }

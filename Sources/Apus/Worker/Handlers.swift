@@ -31,11 +31,11 @@ public struct Handlers: Sendable {
         _ type: Parameters.Type,
         _ run: @escaping @Sendable (Parameters, TaskContext) async throws -> Parameters.Output
     ) {
-        register(type, chunkSize: 1, run)
+        registerHandler(for: type, chunkSize: 1, run)
     }
 
-    mutating func register<Parameters: TaskParameters>(
-        _ type: Parameters.Type, chunkSize: Int,
+    mutating func registerHandler<Parameters: TaskParameters>(
+        for type: Parameters.Type, chunkSize: Int,
         _ run: @escaping @Sendable (Parameters, TaskContext) async throws -> Parameters.Output
     ) {
         let registration = Registration(
@@ -80,10 +80,10 @@ public struct Handlers: Sendable {
     public var taskTypes: [String] { registrations.keys.sorted() }
 
     /// Returns the number of tasks of a type that are handled in one call.
-    package func chunkSize(of taskType: String) -> Int { registrations[taskType]?.chunkSize ?? 1 }
+    package func chunkSize(forTaskType taskType: String) -> Int { registrations[taskType]?.chunkSize ?? 1 }
 
     /// Returns a copy with only the handlers that satisfy the predicate.
-    func filtered(_ isIncluded: (Registration) -> Bool) -> Handlers {
+    func keepingHandlers(where isIncluded: (Registration) -> Bool) -> Handlers {
         var handlers = self
         handlers.registrations = registrations.filter { isIncluded($0.value) }
         return handlers
@@ -125,8 +125,8 @@ public struct TaskContext: Sendable {
     let awaited: [Parent.Summary]
     let hasPagedParents: Bool
     let progressReporter: ProgressReporter
-    /// The task's index in a batch of tasks leased together, and the size of that batch. Nil if more tasks may follow,
-    /// so a chunk waits for them.
+    /// The task's index in a final batch of leased tasks, and the size of that batch. Nil if more tasks may follow, in
+    /// which case a chunk handler waits for its chunk to fill.
     let batchPosition: (place: Int, count: Int)?
     let stopFlag: AtomicFlag
 
@@ -139,7 +139,9 @@ public struct TaskContext: Sendable {
     /// Reports the attempt's progress as a fraction from 0 to 1, with an optional note.
     ///
     /// This method never blocks or fails, and updates are sent at most once per second, so it is safe to call often.
-    public func progress(_ fraction: Double, _ note: String? = nil) { progressReporter.reportProgress(fraction, note) }
+    public func progress(_ fraction: Double, _ note: String? = nil) {
+        progressReporter.reportProgress(fraction, note: note)
+    }
 
     /// Saves a checkpoint from which a later attempt can resume, and returns once it is durably stored.
     ///

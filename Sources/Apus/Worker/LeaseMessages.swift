@@ -35,7 +35,7 @@ struct LeaseResponseBody: Decodable {
     var stop: [StoppedLease]
 
     /// The key of the `Handlers` in the decoder's `userInfo`.
-    fileprivate static let handlersKey = JSON.userInfoKey("handlers")
+    fileprivate static let handlersKey = JSON.userInfoKey(named: "handlers")
 
     init(_ data: Data, for handlersKey: Handlers) throws {
         let decoder = JSON.decoder()
@@ -62,7 +62,7 @@ struct LeasedTask: Decodable {
     let invocation: Result<Invocation, any Error>
     /// The handler registration for the task's type. Nil if there is none.
     let registration: Handlers.Registration?
-    /// Whether the submitter encoded dates as strings.
+    /// Whether the submitter encoded the payload's dates as RFC 3339 strings instead of numbers.
     let hasTextDates: Bool
 
     var isDecodable: Bool { if case .success = invocation { true } else { false } }
@@ -112,7 +112,8 @@ struct OutcomesResponseBody: Decodable {
     struct Acknowledgment: Decodable {
         struct Problem: Decodable { var detail: String }
         var lease: String
-        /// Set if the cluster could not confirm the outcome yet, in which case the worker reports it again.
+        /// The reason why the cluster could not confirm the outcome yet, in which case the worker reports the outcome
+        /// again. Nil if the outcome was acknowledged.
         var error: Problem?
     }
     var outcomes: [Acknowledgment]

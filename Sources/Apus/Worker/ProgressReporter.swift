@@ -11,7 +11,7 @@ final class ProgressReporter: Sendable {
     private struct CheckpointBody<Checkpoint: Encodable>: Encodable { var checkpoint: Checkpoint }
 
     private struct State {
-        /// The most recent update that has not been sent yet.
+        /// The most recent progress update that has not been sent yet. Nil if every update has been sent.
         var latest: ProgressUpdate?
         var isSending = false
     }
@@ -26,7 +26,7 @@ final class ProgressReporter: Sendable {
     }
 
     /// Queues a progress update. Only the latest update is sent, at most once per second.
-    func reportProgress(_ fraction: Double, _ note: String?) {
+    func reportProgress(_ fraction: Double, note: String?) {
         let update = ProgressUpdate(progress: fraction.isNaN ? 0 : min(max(fraction, 0), 1), note: note)
         let needsSender = state.withLock { state in
             state.latest = update
@@ -39,7 +39,7 @@ final class ProgressReporter: Sendable {
     private func sendPendingUpdates() async {
         while let update = takeLatestUpdate() {
             if let body = try? JSONEncoder().encode(update) {  // Dropped: encoding a number and a string cannot fail.
-                // Dropped: a later update supersedes this one.
+                // Dropped: a failed request, because progress is informational and the next update replaces it.
                 _ = try? await cluster.sendOnce("POST", path, body, headers: [:], within: .seconds(5))
             }
             await Task.sleepUnlessCancelled(for: .seconds(1))

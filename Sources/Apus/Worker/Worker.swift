@@ -66,14 +66,14 @@ public struct Worker: Sendable {
         }
     }
 
-    /// One worker for ordinary handlers and one for each chunk size. A chunk worker has a slot per task of a chunk, so
-    /// chunks take no slots from other tasks.
+    /// The workers into which this worker is split: one for ordinary handlers, and one for each chunk size. A worker
+    /// for chunk handlers has as many slots as a chunk has tasks, so chunks never use the slots of ordinary tasks.
     private var workersByChunkSize: [Worker] {
         var single = self
-        single.handlers = handlers.filtered { $0.chunkSize == 1 }
+        single.handlers = handlers.keepingHandlers { $0.chunkSize == 1 }
         let chunked = Set(handlers.registrations.values.map(\.chunkSize)).filter { $0 > 1 }.sorted().map { chunk in
             var worker = self
-            worker.handlers = handlers.filtered { $0.chunkSize == chunk }
+            worker.handlers = handlers.keepingHandlers { $0.chunkSize == chunk }
             worker.slots = chunk
             return worker
         }

@@ -12,7 +12,8 @@ struct WorkerDescriptor: Sendable {
 
     private static let maxNameBytes = 63
 
-    /// The host name from `gethostname`. `ProcessInfo` would make a DNS query.
+    /// The host name, or an empty string if it is unavailable. It comes from `gethostname`, because
+    /// `ProcessInfo.hostName` would make a DNS query.
     private static let host: String = {
         var characters = [CChar](repeating: 0, count: 256)
         guard gethostname(&characters, characters.count - 1) == 0 else { return "" }
@@ -40,9 +41,9 @@ struct WorkerDescriptor: Sendable {
     }
 
     /// Returns the value of the `Apus-Worker` header, a structured field dictionary.
-    func headerValue(stuck: Int) -> String {
+    func headerValue(stuckHandlerCount: Int) -> String {
         let texts = [("host", Self.host), ("app", app ?? ""), ("library", "swift \(Library.version)")]
-        let numbers = [("pid", Int(Self.processID)), ("slots", slots), ("stuck", stuck)]
+        let numbers = [("pid", Int(Self.processID)), ("slots", slots), ("stuck", stuckHandlerCount)]
         let members =
             texts.filter { !$0.1.isEmpty }.map { "\($0)=\(StructuredField.encodeString($1))" }
             + numbers.map { "\($0)=\($1)" }

@@ -17,15 +17,15 @@ actor WorkerSession {
     private struct PendingOutcome {
         let lease: String
         let json: Data
-        /// True if this outcome only reports that the cluster rejected the real outcome.
+        /// True if this outcome is a failure that replaces the handler's original outcome, which the cluster rejected.
         var reportsRejection = false
     }
 
     private let worker: Worker
     private let descriptor: WorkerDescriptor
     private var logger: Logger { worker.logger }
-    /// The limits of one outcome request. They are below the node's limits, so that one large result does not delay the
-    /// others.
+    /// The maximum number of outcomes in one request. This limit and `maxBytesPerRequest` are below the node's limits,
+    /// so that one large result does not delay other outcomes.
     private static let maxOutcomesPerRequest = 100
     private static let maxBytesPerRequest = 4 << 20
     /// Extra time after `shutdownTimeout` for reporting the last outcomes.
@@ -33,7 +33,7 @@ actor WorkerSession {
     /// A handler that keeps running this long after its attempt's deadline counts as stuck.
     private static let stuckHandlerThreshold = Duration.seconds(10)
 
-    /// The attempts by lease. A finished attempt stays until a node has acknowledged its outcome.
+    /// The attempts of this worker, keyed by lease. A finished attempt stays until a node has acknowledged its outcome.
     private var running: [String: RunningAttempt] = [:]
     private var outcomes: [PendingOutcome] = []
     private var isReporting = false
@@ -60,7 +60,8 @@ actor WorkerSession {
                 outcomeRequest?.cancel()
             }
         }
-        // Leases in the cancelled response are reassigned immediately, because the next request does not list them.
+        // Cancelling may discard a response with new leases. The cluster reassigns those tasks immediately, because the
+        // next request does not list their leases as held.
         leaseRequest?.cancel()
     }
 
@@ -74,10 +75,10 @@ actor WorkerSession {
         while true {
             let holding = running.filter { !$0.value.isLost }.map(\.key)
             if let shutdownDeadline, holding.isEmpty || .now >= shutdownDeadline {
-                return await releaseLeasesAndStop(holding)
+                return await releaseLeasesAndStop(heldLeases: holding)
             }
             do {
-                let response = try await requestLeases(holding: holding)
+                let response = try await requestLeases(heldLeases: holding)
                 backoff = .milliseconds(50)
                 for stopped in response.stop {
                     guard var attempt = running[stopped.lease] else { continue }
@@ -99,32 +100,36 @@ actor WorkerSession {
         }
     }
 
-    private func requestLeases(holding: [String]) async throws -> LeaseResponseBody {
-        let capacity = shutdownDeadline == nil ? worker.slots - (running.count - holding.count) : 0
+    private func requestLeases(heldLeases: [String]) async throws -> LeaseResponseBody {
+        let capacity = shutdownDeadline == nil ? worker.slots - (running.count - heldLeases.count) : 0
         // A long poll is safe with all slots busy: the node notices a free slot when the outcome is reported to it.
         let leaseRequest = try startLeaseRequest(
-            holding, capacity: capacity, wait: shutdownDeadline != nil ? 1 : holding.count >= capacity ? 5 : 20)
+            heldLeases: heldLeases, capacity: capacity,
+            longPollSeconds: shutdownDeadline != nil ? 1 : heldLeases.count >= capacity ? 5 : 20)
         self.leaseRequest = leaseRequest
         defer { self.leaseRequest = nil }
         return try LeaseResponseBody(try await leaseRequest.value, for: worker.handlers)
     }
 
-    private func startLeaseRequest(_ holding: [String], capacity: Int, wait: Int) throws -> Task<Data, any Error> {
+    private func startLeaseRequest(heldLeases holding: [String], capacity: Int, longPollSeconds: Int) throws -> Task<
+        Data, any Error
+    > {
         let requestBody = LeaseRequestBody(
             worker: descriptor.name, taskTypes: worker.handlers.taskTypes, queues: worker.queues, limit: capacity,
-            wait: wait,
+            wait: longPollSeconds,
             leaseSeconds: worker.leaseDuration.seconds, holding: holding)
         let body = try JSONEncoder().encode(requestBody)
-        let headers = ["Apus-Worker": descriptor.headerValue(stuck: countStuckHandlers())]
+        let headers = ["Apus-Worker": descriptor.headerValue(stuckHandlerCount: countStuckHandlers())]
         return Task { [worker] in
-            try await worker.nodes.sendOnce("POST", "/api/leases", body, headers: headers, within: .seconds(wait + 10))
+            try await worker.nodes.sendOnce(
+                "POST", "/api/leases", body, headers: headers, within: .seconds(longPollSeconds + 10))
         }
     }
 
     /// Sends a final, empty lease request. The cluster then removes the worker from its list immediately, and requeues
     /// any tasks in transit to it.
-    private func deregister() async {
-        guard let last = try? startLeaseRequest([], capacity: 0, wait: 0) else { return }  // Dropped: encoding cannot fail.
+    private func deregisterWorker() async {
+        guard let last = try? startLeaseRequest(heldLeases: [], capacity: 0, longPollSeconds: 0) else { return }  // Dropped: encoding strings and numbers cannot fail.
         let timer = Task {
             await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
             last.cancel()
@@ -137,9 +142,9 @@ actor WorkerSession {
         running[leased.lease] = RunningAttempt(
             task: leased.task.id,
             work: Task { [self] in
-                let end = await leased.run(at: worker.nodes, logger, stopFlag: stopFlag)
+                let end = await leased.runHandler(cluster: worker.nodes, logger: logger, stopFlag: stopFlag)
                 running[leased.lease]?.hasReturned = true
-                enqueueOutcome(leased.lease, end)
+                enqueueOutcome(forLease: leased.lease, end)
             }, deadline: .now + .seconds(leased.task.timeout))
     }
 
@@ -158,15 +163,15 @@ actor WorkerSession {
 
     // MARK: Outcomes
 
-    private func enqueueOutcome(_ lease: String, _ handlerOutcome: HandlerOutcome) {
-        outcomes.append(PendingOutcome(lease: lease, json: handlerOutcome.encoded(lease: lease)))
+    private func enqueueOutcome(forLease lease: String, _ handlerOutcome: HandlerOutcome) {
+        outcomes.append(PendingOutcome(lease: lease, json: handlerOutcome.encodedJSON(lease: lease)))
         guard !isReporting else { return }
         isReporting = true
         Task { await reportOutcomes() }
     }
 
     /// Returns the next outcomes that fit in one request, and always at least one.
-    private func nextOutcomes(upTo limit: Int) -> [PendingOutcome] {
+    private func nextOutcomeBatch(maxCount limit: Int) -> [PendingOutcome] {
         var bytes = 0
         let fitting = outcomes.prefix(limit).prefix { outcome in
             bytes += outcome.json.count
@@ -180,7 +185,7 @@ actor WorkerSession {
         var backoff = Duration.milliseconds(50)
         var limit = Self.maxOutcomesPerRequest
         while !outcomes.isEmpty {
-            let batch = nextOutcomes(upTo: limit)
+            let batch = nextOutcomeBatch(maxCount: limit)
             let body = Data.jsonArray(of: batch.map(\.json))
             let outcomeRequest = Task { [worker] in
                 try await worker.nodes.sendOnce(
@@ -198,8 +203,8 @@ actor WorkerSession {
                 if acknowledged.count == batch.count { continue }
             } catch let error as Refused {
                 logger.error("the cluster rejected task results", metadata: ["reason": "\(error)"])
-                // One outcome in the batch is invalid, so send them one at a time to isolate it.
-                if batch.count == 1 { handleRejectedOutcome(batch[0], error) }
+                // At least one outcome in the batch is invalid. Send the outcomes one at a time to find it.
+                if batch.count == 1 { replaceRejectedOutcomeWithFailure(batch[0], rejection: error) }
                 limit = batch.count == 1 ? Self.maxOutcomesPerRequest : 1
                 continue
             } catch {
@@ -213,7 +218,7 @@ actor WorkerSession {
     }
 
     /// Replaces a rejected outcome with a permanent failure, so that the task still finishes and its slot is freed.
-    private func handleRejectedOutcome(_ outcome: PendingOutcome, _ error: Refused) {
+    private func replaceRejectedOutcomeWithFailure(_ outcome: PendingOutcome, rejection error: Refused) {
         outcomes.removeFirst()
         guard !outcome.reportsRejection else {
             running[outcome.lease] = nil
@@ -223,19 +228,20 @@ actor WorkerSession {
             type: "result_refused", message: error.detail, isRetryable: false, after: nil)
         outcomes.insert(
             PendingOutcome(
-                lease: outcome.lease, json: handlerOutcome.encoded(lease: outcome.lease), reportsRejection: true), at: 0
+                lease: outcome.lease, json: handlerOutcome.encodedJSON(lease: outcome.lease), reportsRejection: true),
+            at: 0
         )
     }
 
     /// Cancels handlers that did not finish in time and releases their leases, so that their tasks are reassigned
     /// without waiting for the leases to expire.
-    private func releaseLeasesAndStop(_ holding: [String]) async {
+    private func releaseLeasesAndStop(heldLeases holding: [String]) async {
         for lease in holding {
             running[lease]?.work.cancel()
-            enqueueOutcome(lease, .released)
+            enqueueOutcome(forLease: lease, .released)
         }
         while isReporting { await Task.sleepUnlessCancelled(for: .milliseconds(20)) }
-        await deregister()
+        await deregisterWorker()
         logger.info("worker stopped", metadata: ["worker": "\(descriptor.name)", "left": "\(holding.count)"])
     }
 }

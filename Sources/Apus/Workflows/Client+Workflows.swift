@@ -14,29 +14,29 @@ extension Client {
     public func submit(_ workflow: WorkflowBuilder, idempotencyKey: String? = nil) async throws -> WorkflowHandle {
         let keys = TaskOptions(idempotencyKey: idempotencyKey).withIdempotencyKey()
         var first = try workflow.encodedHeader().addingJSONMember(
-            "idempotency_key", try JSON.encoder().encode(keys.idempotencyKey))
+            "idempotency_key", encodedValue: try JSON.encoder().encode(keys.idempotencyKey))
         if let window = keys.idempotencyWindow {
-            first = first.addingJSONMember("idempotency_window", try JSON.encoder().encode(window))
+            first = first.addingJSONMember("idempotency_window", encodedValue: try JSON.encoder().encode(window))
         }
-        let parts = workflow.encodedParts(reservingBytes: first.count)
-        first = first.addingJSONMember("tasks", parts[0])
-        if parts.count > 1 { first = first.addingJSONMember("more", Data("true".utf8)) }
-        let headers = DeclaredTypes.header(of: workflow.types)
+        let parts = workflow.encodedStepBatches(reservingBytes: first.count)
+        first = first.addingJSONMember("tasks", encodedValue: parts[0])
+        if parts.count > 1 { first = first.addingJSONMember("more", encodedValue: Data("true".utf8)) }
+        let headers = DeclaredTypes.header(declaring: workflow.types)
         let response = try await cluster.sendWithRetry(
-            "POST", "/api/workflows", first, headers: headers, wait: Self.partTimeout)
+            "POST", "/api/workflows", first, headers: headers, extraResponseTime: Self.partTimeout)
         let handle = self.workflow(id: try JSONDecoder().decode(AcceptedResponse.self, from: response).id)
         do {
             for index in parts.indices.dropFirst() {
-                var body = Data("{}".utf8).addingJSONMember("tasks", parts[index])
-                if index == parts.count - 1 { body = body.addingJSONMember("last", Data("true".utf8)) }
+                var body = Data("{}".utf8).addingJSONMember("tasks", encodedValue: parts[index])
+                if index == parts.count - 1 { body = body.addingJSONMember("last", encodedValue: Data("true".utf8)) }
                 _ = try await cluster.sendWithRetry(
-                    "POST", "/api/workflows/\(handle.id)/tasks", body, wait: Self.partTimeout)
+                    "POST", "/api/workflows/\(handle.id)/tasks", body, extraResponseTime: Self.partTimeout)
             }
         } catch let error as Refused {
-            // A conflict means that a step has already failed or the workflow was already complete. Its status shows
-            // which.
+            // Status 409 means that a step has already failed, or that the workflow already has all its steps. If the
+            // workflow is no longer running or paused, the caller learns the outcome from the handle.
             if error.status == 409, try await !["running", "paused"].contains(handle.status()) { return handle }
-            try? await handle.cancel()  // Dropped: the original error matters more, and the workflow expires anyway.
+            try? await handle.cancel()  // Dropped: a failed cancel; the workflow expires anyway.
             throw error
         }
         return handle
@@ -45,25 +45,28 @@ extension Client {
     /// Returns a handle for an existing workflow, which may have been submitted by another process.
     public func workflow(id: String) -> WorkflowHandle { WorkflowHandle(id: id, cluster: cluster) }
 
-    /// Extra time for one part, because writing many tasks to disk takes longer than writing one.
+    /// The time added to the request timeout for each part of a workflow, because writing many tasks to disk takes
+    /// longer than writing one.
     private static let partTimeout = Duration.seconds(20)
 }
 
 extension WorkflowBuilder {
-    /// The limits of one request.
+    /// The maximum number of steps in one request. `maxBytesPerPart` limits the request's size.
     private static let maxStepsPerPart = 1000
     private static let maxBytesPerPart = 4 << 20
 
     /// Splits the steps into request-sized JSON arrays, and returns at least one array.
     ///
     /// - Parameter headerBytes: The size of the other fields in the first request.
-    func encodedParts(reservingBytes headerBytes: Int) -> [Data] {
+    func encodedStepBatches(reservingBytes headerBytes: Int) -> [Data] {
         var parts: [[Data]] = [[]]
         var bytes = headerBytes
         for step in steps {
-            // Nodes also count the fields that they add to a step, and the IDs of its parents.
+            // The size limit on the node also covers the fields that the node adds to a step, and the IDs of the step's
+            // dependencies.
             let cost = step.json.count + 1024 + 32 * step.parents
-            // The first of several parts reserves one step for the internal step that waits for the last part.
+            // If the workflow is sent in several parts, the first part leaves space for one internal step, which waits
+            // for the last part.
             let maxSteps =
                 parts.count == 1 && steps.count > Self.maxStepsPerPart ? Self.maxStepsPerPart - 1 : Self.maxStepsPerPart
             let count = parts[parts.count - 1].count
@@ -111,7 +114,7 @@ public struct WorkflowHandle: Sendable {
             guard .now < deadline else { throw WaitTimedOut(id: id) }
             // A long poll returns as soon as the workflow finishes, but not when it pauses, so keep each poll short.
             _ = try await cluster.sendWithRetry(
-                "GET", "/api/tasks/\(id)?wait=\(pollTimeout.seconds)", wait: pollTimeout)
+                "GET", "/api/tasks/\(id)?wait=\(pollTimeout.seconds)", extraResponseTime: pollTimeout)
             pollTimeout = min(.seconds(2), pollTimeout * 2)
         }
     }

@@ -63,7 +63,8 @@ public struct WorkflowBuilder: Sendable {
     private var callbacks: [CallbackEvent: Data] = [:]
     /// The number of steps in each group, by group name.
     private var groupSizes: [String: Int] = [:]
-    /// The encoded steps. Each follows its dependencies, so the list can be split into parts anywhere.
+    /// The JSON of each step, and its number of dependencies. Every step comes after its dependencies, so the list can
+    /// be split into requests at any point.
     private(set) var steps: [(json: Data, parents: Int)] = []
     private(set) var types: Set<String> = []
 
@@ -88,10 +89,16 @@ public struct WorkflowBuilder: Sendable {
         waitingAtMost maxWait: Duration? = nil, undo: (any TaskParameters)? = nil, options: TaskOptions = TaskOptions()
     ) throws -> Step<Parameters> {
         let encoder = JSON.encoder()
-        var step = try encodeStep(ref, task, parents, options)
-        if let group { step.json = step.json.addingJSONMember("after_group", try encoder.encode(group.name)) }
-        if let maxWait { step.json = step.json.addingJSONMember("wait_at_most", try encoder.encode(maxWait.seconds)) }
-        if let undo { step.json = step.json.addingJSONMember("compensate", try encodeFollowUp(undo)) }
+        var step = try encodeStep(named: ref, task: task, dependencies: parents, options: options)
+        if let group {
+            step.json = step.json.addingJSONMember("after_group", encodedValue: try encoder.encode(group.name))
+        }
+        if let maxWait {
+            step.json = step.json.addingJSONMember("wait_at_most", encodedValue: try encoder.encode(maxWait.seconds))
+        }
+        if let undo {
+            step.json = step.json.addingJSONMember("compensate", encodedValue: try encodeCompensationOrCallback(undo))
+        }
         steps.append(step)
         return Step(ref)
     }
@@ -104,8 +111,9 @@ public struct WorkflowBuilder: Sendable {
     ) throws -> Group {
         let group = try JSON.encoder().encode(name)
         for task in tasks {
-            let step = try encodeStep("\(name)-\(groupSizes[name, default: 0])", task, parents, options)
-            steps.append((step.json.addingJSONMember("group", group), step.parents))
+            let step = try encodeStep(
+                named: "\(name)-\(groupSizes[name, default: 0])", task: task, dependencies: parents, options: options)
+            steps.append((step.json.addingJSONMember("group", encodedValue: group), step.parents))
             groupSizes[name, default: 0] += 1
         }
         return Group(name)
@@ -114,13 +122,13 @@ public struct WorkflowBuilder: Sendable {
     /// Sets a callback task that runs after the steps have finished. It can read the results of the final steps with
     /// `TaskContext.results()`.
     public mutating func on(_ event: CallbackEvent, _ task: some TaskParameters) throws {
-        callbacks[event] = try encodeFollowUp(task)
+        callbacks[event] = try encodeCompensationOrCallback(task)
     }
 
     /// Wraps this workflow in a task, for use as a step of another workflow or in a schedule. The workflow must fit
     /// within the 1 MiB payload limit.
     public func nested() throws -> NestedWorkflow {
-        let body = try encodedHeader().addingJSONMember("tasks", Data.jsonArray(of: steps.map(\.json)))
+        let body = try encodedHeader().addingJSONMember("tasks", encodedValue: Data.jsonArray(of: steps.map(\.json)))
         return NestedWorkflow(body: try JSONDecoder().decode(AnyJSON.self, from: body), types: types)
     }
 
@@ -128,23 +136,25 @@ public struct WorkflowBuilder: Sendable {
     func encodedHeader() throws -> Data {
         callbacks.sorted { $0.key.rawValue < $1.key.rawValue }.reduce(try JSON.encoder().encode(header)) {
             json, callback in
-            json.addingJSONMember(callback.key.rawValue, callback.value)
+            json.addingJSONMember(callback.key.rawValue, encodedValue: callback.value)
         }
     }
 
     private mutating func encodeStep<Parameters: TaskParameters>(
-        _ ref: String, _ task: Parameters, _ parents: [any WorkflowStep], _ options: TaskOptions
+        named ref: String, task: Parameters, dependencies parents: [any WorkflowStep], options: TaskOptions
     ) throws -> (json: Data, parents: Int) {
         var options = options
         if !parents.isEmpty { options.dependsOn = parents.map(\.ref) + (options.dependsOn ?? []) }
         types.formUnion(DeclaredTypes.taskTypes(in: task))
         let json = try Submission(task, options.merging(defaults: Parameters.options)).encodedJSON()
-        return (json.addingJSONMember("ref", try JSON.encoder().encode(ref)), options.dependsOn?.count ?? 0)
+        return (
+            json.addingJSONMember("ref", encodedValue: try JSON.encoder().encode(ref)), options.dependsOn?.count ?? 0
+        )
     }
 
-    /// Encodes a compensation or callback task. The cluster submits such a task later, and supports only some of its
-    /// type's options.
-    private mutating func encodeFollowUp<Parameters: TaskParameters>(_ task: Parameters) throws -> Data {
+    /// Encodes a compensation or callback task. The cluster submits such a task itself, and supports only the queue,
+    /// priority, retry and timeout options for it.
+    private mutating func encodeCompensationOrCallback<Parameters: TaskParameters>(_ task: Parameters) throws -> Data {
         let all = Parameters.options
         types.formUnion(DeclaredTypes.taskTypes(in: task))
         let options = TaskOptions(

@@ -7,7 +7,7 @@ package struct CommandFailure: Error, CustomStringConvertible {
     package var code: Int32 = 1
     /// True if a node was reachable but the TLS handshake failed, which is more informative than a missing response.
     var isTLSFailure = false
-    /// The API's problem document as JSON, if the failure is an error response.
+    /// The JSON problem document that the node returned. Nil if the failure is not an error response from the API.
     var problem: [UInt8]?
     package var description: String { message }
 
@@ -19,13 +19,15 @@ package struct CommandFailure: Error, CustomStringConvertible {
 
 extension CommandFailure {
     /// Prints the error to standard error: as `Error: MESSAGE`, or as one line of JSON if the command line has `--json`.
-    package func report(arguments: [String]) {
-        guard Self.wantsJSON(arguments) else { return printError(message) }
+    package func printReport(commandLineArguments: [String]) {
+        guard Self.hasJSONFlag(in: commandLineArguments) else { return printError(message) }
         printToStandardError(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)))
     }
 
     /// Returns whether `--json` was given. It checks the raw arguments, because a usage error leaves no parsed command.
-    package static func wantsJSON(_ arguments: [String]) -> Bool { arguments.prefix { $0 != "--" }.contains("--json") }
+    package static func hasJSONFlag(in arguments: [String]) -> Bool {
+        arguments.prefix { $0 != "--" }.contains("--json")
+    }
 
     var json: [UInt8] {
         var error = JSONFields("message", substituteProgramName(in: message))

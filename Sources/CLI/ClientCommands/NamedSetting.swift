@@ -4,7 +4,7 @@ package import ArgumentParser
 package protocol NamedSetting {
     /// The documented name, as written in the configuration file.
     var key: String { get }
-    /// The name under which the setting was first released, if it has been renamed since. Nodes accept both names.
+    /// The setting's original name, which nodes still accept. Nil if the setting was never renamed.
     var alias: String? { get }
 }
 
@@ -12,12 +12,13 @@ extension NamedSetting {
     package var flag: String { "--" + key }
     package var environmentName: String { Self.environmentName(for: key) }
 
-    /// The name that every release accepts. `up` uses this name in its saved state and for the nodes that it starts.
+    /// The setting's original name, which every release accepts. The `up` command uses this name in its saved state and
+    /// when it starts nodes.
     package var releasedKey: String { alias ?? key }
     package var releasedFlag: String { "--" + releasedKey }
     package var releasedEnvironmentName: String { Self.environmentName(for: releasedKey) }
 
-    /// The help text of `releasedFlag`.
+    /// The help text for the flag that has the setting's former name.
     package var aliasHelp: ArgumentHelp { ArgumentHelp("Alias of \(flag).", valueName: "value") }
 
     package static var environmentPrefix: String { "APUS_" }

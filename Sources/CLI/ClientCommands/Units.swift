@@ -47,18 +47,18 @@ package enum ByteSize {
         let suffix = text.dropFirst(digits.count).uppercased()
         if suffix == "B" { return Int(digits) }
         guard let number = Double(digits),
-            let index = units.firstIndex(where: { [$0, $0 + "B", $0 + "IB"].contains(suffix) })
+            let unitIndex = units.firstIndex(where: { [$0, $0 + "B", $0 + "IB"].contains(suffix) })
         else { return nil }
-        return Int(exactly: (number * Double(size(ofUnit: index))).rounded())
+        return Int(exactly: (number * Double(byteCount(ofUnitAt: unitIndex))).rounded())
     }
 
     /// Formats a size in the largest unit that divides it evenly, in the form that `parse` accepts.
     package static func format(_ bytes: Int) -> String {
-        guard bytes > 0, let index = units.indices.last(where: { bytes % size(ofUnit: $0) == 0 }) else {
+        guard bytes > 0, let unitIndex = units.indices.last(where: { bytes % byteCount(ofUnitAt: $0) == 0 }) else {
             return String(bytes)
         }
-        return "\(bytes / size(ofUnit: index))\(units[index])"
+        return "\(bytes / byteCount(ofUnitAt: unitIndex))\(units[unitIndex])"
     }
 
-    private static func size(ofUnit index: Int) -> Int { 1 << (10 * (index + 1)) }
+    private static func byteCount(ofUnitAt unitIndex: Int) -> Int { 1 << (10 * (unitIndex + 1)) }
 }

@@ -29,7 +29,7 @@ public struct ForeignNodes: Hashable, Sendable {
     /// The total number of datagrams received from foreign nodes.
     public private(set) var count: UInt64 = 0
 
-    mutating func recordDatagram(_ name: NodeName, from address: Address, at now: Instant) {
+    mutating func recordDatagram(senderName name: NodeName, from address: Address, at now: Instant) {
         count += 1
         recent.removeAll { $0.address == address }
         recent.append(Entry(address: address, name: name, lastSeen: now))
@@ -40,7 +40,7 @@ public struct ForeignNodes: Hashable, Sendable {
 extension GossipProtocol {
     /// Returns whether to accept a message, based on the sender's cluster. If this node has no cluster yet, it may
     /// adopt the sender's cluster.
-    mutating func acceptSenderCluster(_ message: GossipMessage, from address: Address) -> Bool {
+    mutating func acceptIfClusterMatches(_ message: GossipMessage, from address: Address) -> Bool {
         if message.cluster == cluster { return true }
         let isKnown = table[message.sender]?.state.isLiving ?? false
         if message.cluster == 0 { return isKnown || message.body == .join }

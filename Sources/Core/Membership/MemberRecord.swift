@@ -22,8 +22,8 @@ public enum MemberState: UInt8, Hashable, Sendable, CaseIterable {
     }
 }
 
-/// A node's knowledge of one member, possibly itself. Records are the rows of the member table, and the content of a
-/// push-pull exchange.
+/// A node's knowledge of one member, which may be the node itself. Nodes store these records in their member tables,
+/// and exchange them over TCP.
 public struct MemberRecord: Hashable, Sendable {
     public var id: NodeID
     public var profile: MemberProfile
@@ -37,11 +37,12 @@ public struct MemberRecord: Hashable, Sendable {
     public var viewNumber: UInt64
     /// The time at which `load` and `viewNumber` were reported. Nil if the member has not reported yet.
     public var reportedAt: Instant?
-    /// Whether two members observed the process's exit, or one if no other member remained. The fencing delay is then
-    /// unnecessary (rule R3). Set only for dead or left members, and never cleared.
+    /// Whether the process's exit was observed by two members, or by the only remaining member. A new owner can then
+    /// start the member's tasks without waiting for the fencing delay (rule R3). Set only for dead or departed members,
+    /// and never cleared.
     public var isExitProven: Bool
-    /// Whether this node's own machine confirmed the exit, so that no peer or firewall could have faked it. This flag
-    /// is not gossiped.
+    /// Whether the member ran on this node's machine and the local kernel confirmed its exit, which no peer or firewall
+    /// can fake. This flag is not gossiped.
     public var hasLocalExitProof = false
 
     public init(

@@ -5,12 +5,12 @@ import ApusPrimitives
 /// Rows are large, so code that runs for every datagram looks up an index and reads the fields in place.
 struct MemberTable: Hashable, Sendable {
     private(set) var rows: [MemberRecord] = []
-    /// The indices of the living members, in ascending order.
+    /// The indices in `rows` of the living members, in ascending order.
     private(set) var livingIndices: [Int] = []
 
     var livingCount: Int { livingIndices.count }
 
-    /// Returns the index at which the row for `name` is, or would be inserted.
+    /// Returns the index of the row for `name`, or the index at which that row would be inserted.
     private func insertionIndex(of name: NodeName) -> Int {
         var low = 0
         var high = rows.count
@@ -53,7 +53,9 @@ struct MemberTable: Hashable, Sendable {
     }
 
     /// Stores the load and view number that a member reported. Returns whether either value changed.
-    mutating func updateLoad(_ load: LoadDigest, viewNumber: UInt64, of index: Int, at instant: Instant) -> Bool {
+    mutating func storeLoadIfChanged(
+        _ load: LoadDigest, viewNumber: UInt64, forMemberAt index: Int, reportedAt instant: Instant
+    ) -> Bool {
         rows[index].reportedAt = instant
         guard rows[index].load != load || rows[index].viewNumber != viewNumber else { return false }
         rows[index].load = load

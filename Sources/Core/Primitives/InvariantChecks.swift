@@ -9,7 +9,9 @@ public func invariant(
     _ condition: @autoclosure () -> Bool, _ message: @autoclosure () -> String, file: StaticString = #fileID,
     line: UInt = #line
 ) {
-    if _slowPath(InvariantChecks.isEnabled), !condition() { InvariantChecks.fail(message(), file: file, line: line) }
+    if _slowPath(InvariantChecks.isEnabled), !condition() {
+        InvariantChecks.reportViolationAndTrap(message(), file: file, line: line)
+    }
 }
 
 /// The process-wide settings of `invariant(_:_:)`.
@@ -30,7 +32,7 @@ public enum InvariantChecks {
     nonisolated(unsafe) public static var onViolation: ((String) -> Void)?
 
     @usableFromInline @inline(never)
-    static func fail(_ message: String, file: StaticString, line: UInt) -> Never {
+    static func reportViolationAndTrap(_ message: String, file: StaticString, line: UInt) -> Never {
         onViolation?("\(message) (\(file):\(line))")
         fatalError("invariant violated: \(message)", file: file, line: line)
     }

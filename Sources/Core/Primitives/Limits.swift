@@ -11,11 +11,13 @@ public enum Limits {
     public static let payloadBytes = 1 << 20
     /// The maximum size of a handler's result. A larger result fails the attempt.
     public static let resultBytes = 16 << 20
-    /// The largest result that is stored in the ledger itself. Larger results are stored separately (detached).
+    /// The size in bytes of the largest result that is stored in the ledger itself. Larger results are stored as
+    /// separate files.
     public static let inlineResultBytes = 64 << 10
     /// The maximum number of tasks that one task can depend on.
     public static let dependencies = 100
-    /// The maximum number of ungrouped steps in a workflow, and of steps in one request.
+    /// The maximum number of a workflow's steps that belong to no step group. Also the maximum number of steps in one
+    /// request.
     public static let workflowTasks = 1000
     /// The maximum number of steps in all groups of one workflow.
     public static let groupedSteps = 100_000
@@ -53,7 +55,7 @@ public enum Limits {
     public static let retryAfterMilliseconds: UInt32 = 86_400_000
     /// The longest timeout of one attempt (one day).
     public static let timeoutSeconds = 86_400
-    /// How far in the future `delay`, `run_at` and `expires_in` can be (one year).
+    /// The maximum time in seconds that `delay`, `run_at` and `expires_in` may reach into the future (one year).
     public static let horizonSeconds = 31_536_000
     public static let horizonMilliseconds = UInt64(horizonSeconds) * 1000
     /// The latest time that can be displayed: the end of the year 9999, in milliseconds since 1970.
@@ -64,19 +66,21 @@ public enum Limits {
     public static let pageTasks = 1000
     /// The maximum size of a frame on a link between nodes.
     public static let frameBytes = 8 << 20
-    /// The maximum size of a link's hello message. A hello with the longest names takes 300 bytes.
+    /// The maximum size in bytes of the hello message that opens a link between nodes. A hello with the longest names
+    /// takes 300 bytes.
     public static let helloBytes = 1024
-    /// The maximum bytes queued for sending to one peer, and the maximum unprocessed bytes received from all peers.
+    /// The maximum number of bytes queued for sending to one peer. The same limit applies to the unprocessed bytes
+    /// received from all peers together.
     public static let linkQueueBytes = 64 << 20
     /// The maximum number of outstanding requests to one peer.
     public static let requestsInFlight = 65_536
-    /// The longest wait for a peer's response, after which the peer also discards the request. Twice the longest client
-    /// poll.
+    /// The longest time that a node waits for a peer's response. The peer discards the request after the same time. The
+    /// value is twice the longest client long poll.
     public static let requestTimeout = Duration.seconds(120)
     /// The maximum number of inbound connections from other nodes.
     public static let inboundLinks = 1024
-    /// The maximum number of inbound connections from nodes to which this node has no link of its own: foreign nodes,
-    /// and nodes that have just started to join.
+    /// The maximum number of inbound connections from nodes that this node has not connected to itself, such as nodes
+    /// of other clusters and nodes that have just started to join.
     public static let unknownPeerLinks = 64
     /// The maximum size of a frame from an unknown peer.
     public static let unknownPeerFrameBytes = 64 << 10
@@ -88,13 +92,13 @@ public enum Limits {
     public static let members = 256
     /// The highest replica count that a cluster can be configured with.
     public static let copies = 5
-    /// The maximum number of replicas that a view lists for one ledger. Higher than `copies`, because a draining
-    /// replica and its replacement are both listed for a while.
+    /// The maximum number of replicas that a view lists for one ledger. Higher than `copies`, because a replica that is
+    /// being removed and its replacement are both listed for a while.
     public static let replicas = 8
     /// The maximum number of ledgers in a view.
     public static let ledgers = 1024
-    /// The minimum amount by which a forced view's number exceeds the view number of any other partition. Fewer views
-    /// than this are decided between two failures.
+    /// The minimum amount by which a forced view raises the view number above that of any other partition. Ordinary
+    /// view changes do not produce a gap this large between two failures, so the gap identifies a forced view.
     public static let minimumForcedLead: UInt64 = 500_000
     /// The number of lost ledgers that a view records.
     public static let lostLedgers = 16

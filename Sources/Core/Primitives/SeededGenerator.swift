@@ -22,7 +22,9 @@ public struct SeededGenerator: RandomNumberGenerator, Sendable {
     }
 
     public mutating func next() -> UInt64 {
-        func rotateLeft(_ x: UInt64, by k: UInt64) -> UInt64 { (x << k) | (x >> (64 - k)) }
+        func rotateLeft(_ value: UInt64, by bitCount: UInt64) -> UInt64 {
+            (value << bitCount) | (value >> (64 - bitCount))
+        }
         let result = rotateLeft(b &* 5, by: 7) &* 9
         let t = b << 17
         c ^= a
@@ -35,5 +37,5 @@ public struct SeededGenerator: RandomNumberGenerator, Sendable {
     }
 
     /// Returns a new generator whose output is independent of this generator's later output.
-    public mutating func fork() -> SeededGenerator { SeededGenerator(seed: next()) }
+    public mutating func makeIndependentGenerator() -> SeededGenerator { SeededGenerator(seed: next()) }
 }

@@ -20,7 +20,8 @@ public struct ScheduleError: Error, Hashable, Sendable, CustomStringConvertible 
 public struct CronExpression: Hashable, Sendable {
     /// The expression as the user wrote it.
     public let text: String
-    /// Whether the hour or minute field starts with `*`, which changes how clock changes are handled. See `CronTimes`.
+    /// Whether the hour or minute field starts with `*` or `?`. `CronTimes` handles daylight saving changes differently
+    /// for such expressions.
     let hasWildcardTime: Bool
     private let seconds: CronField
     private let minutes: CronField
@@ -47,7 +48,8 @@ public struct CronExpression: Hashable, Sendable {
         func isWildcard(_ field: String) -> Bool { field.hasPrefix("*") || field.hasPrefix("?") }
         hasWildcardTime = isWildcard(fields[1]) || isWildcard(fields[2])
         isEitherDayEnough = !isWildcard(fields[3]) && !isWildcard(fields[5])
-        guard firstMatchingLocalTime(from: 0, before: Limits.cronHorizonDays * CivilTime.daySeconds) != nil else {
+        guard firstMatchingLocalTime(fromSecond: 0, beforeSecond: Limits.cronHorizonDays * CivilTime.daySeconds) != nil
+        else {
             throw ScheduleError("\"\(text)\" never matches, because that date does not exist")
         }
     }
@@ -77,13 +79,13 @@ public struct CronExpression: Hashable, Sendable {
         "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@hourly": "0 * * * *",
     ]
 
-    /// Returns the first matching local time in `local..<limit`. All times are seconds since 1970-01-01 on the local
-    /// wall clock.
-    func firstMatchingLocalTime(from local: Int64, before limit: Int64) -> Int64? {
-        var day = CivilTime.day(ofSecond: local)
+    /// Returns the first time in `local..<limit` that the expression matches, or nil if there is none. All times are
+    /// seconds since 1970-01-01 on the local wall clock.
+    func firstMatchingLocalTime(fromSecond local: Int64, beforeSecond limit: Int64) -> Int64? {
+        var day = CivilTime.daysSinceEpoch(ofSecondSinceEpoch: local)
         var second = Int(local - day * CivilTime.daySeconds)
         while day * CivilTime.daySeconds < limit {
-            let date = CivilTime.date(ofDay: day)
+            let date = CivilTime.date(ofDaySinceEpoch: day)
             if !months.contains(date.month) {
                 let isLast = date.month == 12
                 day = CivilTime.daysSinceEpoch(
@@ -91,7 +93,9 @@ public struct CronExpression: Hashable, Sendable {
                 second = 0
                 continue
             }
-            if matchesDay(date.day, CivilTime.weekday(ofDay: day)), let time = firstTimeOfDay(from: second) {
+            if matchesDay(dayOfMonth: date.day, weekday: CivilTime.weekday(ofDaySinceEpoch: day)),
+                let time = firstMatchingSecondOfDay(atOrAfter: second)
+            {
                 let found = day * CivilTime.daySeconds + Int64(time)
                 return found < limit ? found : nil
             }
@@ -101,20 +105,22 @@ public struct CronExpression: Hashable, Sendable {
         return nil
     }
 
-    private func matchesDay(_ day: Int64, _ weekday: Int64) -> Bool {
+    private func matchesDay(dayOfMonth day: Int64, weekday: Int64) -> Bool {
         let (matchesDayOfMonth, matchesWeekday) = (days.contains(day), weekdays.contains(weekday))
         return isEitherDayEnough ? matchesDayOfMonth || matchesWeekday : matchesDayOfMonth && matchesWeekday
     }
 
-    private func firstTimeOfDay(from start: Int) -> Int? {
+    private func firstMatchingSecondOfDay(atOrAfter start: Int) -> Int? {
         let (hour, minute, second) = (start / 3600, start % 3600 / 60, start % 60)
         if hours.contains(Int64(hour)) {
-            if minutes.contains(Int64(minute)), let found = seconds.firstValue(from: second) {
+            if minutes.contains(Int64(minute)), let found = seconds.firstMatchingValue(atOrAfter: second) {
                 return hour * 3600 + minute * 60 + found
             }
-            if let found = minutes.firstValue(from: minute + 1) { return hour * 3600 + found * 60 + seconds.lowest }
+            if let found = minutes.firstMatchingValue(atOrAfter: minute + 1) {
+                return hour * 3600 + found * 60 + seconds.lowest
+            }
         }
-        return hours.firstValue(from: hour + 1).map { $0 * 3600 + minutes.lowest * 60 + seconds.lowest }
+        return hours.firstMatchingValue(atOrAfter: hour + 1).map { $0 * 3600 + minutes.lowest * 60 + seconds.lowest }
     }
 }
 
@@ -145,20 +151,25 @@ private struct CronField: Hashable, Sendable {
     private var raw: UInt64 = 0
 
     init(_ text: String, _ field: Field) throws(ScheduleError) {
-        for item in text.split(separator: ",", omittingEmptySubsequences: false) { try addItem(item, of: field, text) }
+        for item in text.split(separator: ",", omittingEmptySubsequences: false) {
+            try addMatchingValues(ofListItem: item, field: field, fieldText: text)
+        }
         // Sunday is both 0 and 7, and is stored as 0.
         if field == .weekday, raw & 0b1000_0000 != 0 { raw = raw & 0b0111_1111 | 1 }
     }
 
-    private mutating func addItem(_ item: Substring, of field: Field, _ whole: String) throws(ScheduleError) {
+    private mutating func addMatchingValues(ofListItem item: Substring, field: Field, fieldText whole: String)
+        throws(ScheduleError)
+    {
         let parts = item.split(separator: "/", omittingEmptySubsequences: false)
         guard (1...2).contains(parts.count) else {
-            throw Self.fieldError(whole, field, "\"\(item)\" has more than one step")
+            throw Self.fieldError(fieldText: whole, field: field, reason: "\"\(item)\" has more than one step")
         }
         var step = 1
         if parts.count == 2 {
             guard let value = Self.parseDigits(parts[1]), value > 0 else {
-                throw Self.fieldError(whole, field, "invalid step \"\(parts[1])\"; expected a positive integer")
+                throw Self.fieldError(
+                    fieldText: whole, field: field, reason: "invalid step \"\(parts[1])\"; expected a positive integer")
             }
             step = value
         }
@@ -168,31 +179,35 @@ private struct CronField: Hashable, Sendable {
         if parts[0] == "*" || parts[0] == "?" {
             range = all
         } else if bounds.count == 1 {
-            let value = try Self.parseValue(bounds[0], field, whole)
+            let value = try Self.parseValue(bounds[0], field: field, fieldText: whole)
             range = value...(parts.count == 2 ? max(value, all.upperBound) : value)
         } else if bounds.count == 2 {
             let (low, high) = (
-                try Self.parseValue(bounds[0], field, whole), try Self.parseValue(bounds[1], field, whole)
+                try Self.parseValue(bounds[0], field: field, fieldText: whole),
+                try Self.parseValue(bounds[1], field: field, fieldText: whole)
             )
             guard low <= high else {
                 throw Self.fieldError(
-                    whole, field,
-                    "the range \(parts[0]) is reversed; to wrap around, use two ranges separated by a comma")
+                    fieldText: whole, field: field,
+                    reason: "the range \(parts[0]) is reversed; to wrap around, use two ranges separated by a comma")
             }
             range = low...high
         } else {
-            throw Self.fieldError(whole, field, "\"\(item)\" is not a valid range")
+            throw Self.fieldError(fieldText: whole, field: field, reason: "\"\(item)\" is not a valid range")
         }
         for value in stride(from: range.lowerBound, through: range.upperBound, by: step) { raw |= 1 << UInt64(value) }
     }
 
-    private static func parseValue(_ text: Substring, _ field: Field, _ whole: String) throws(ScheduleError) -> Int {
+    private static func parseValue(_ text: Substring, field: Field, fieldText whole: String) throws(ScheduleError)
+        -> Int
+    {
         if let index = field.names.firstIndex(of: text.lowercased()) { return index + field.range.lowerBound }
         guard let value = parseDigits(text), field.range.contains(value) else {
             let names = field.names.first.map { " or a name such as \($0)" } ?? ""
             throw fieldError(
-                whole, field,
-                "\"\(text)\" is not a number from \(field.range.lowerBound) to \(field.range.upperBound)\(names)")
+                fieldText: whole, field: field,
+                reason:
+                    "\"\(text)\" is not a number from \(field.range.lowerBound) to \(field.range.upperBound)\(names)")
         }
         return value
     }
@@ -205,7 +220,7 @@ private struct CronField: Hashable, Sendable {
         return Int(text)
     }
 
-    private static func fieldError(_ whole: String, _ field: Field, _ detail: String) -> ScheduleError {
+    private static func fieldError(fieldText whole: String, field: Field, reason detail: String) -> ScheduleError {
         ScheduleError("\(field.rawValue) \"\(whole)\": \(detail)")
     }
 
@@ -214,14 +229,14 @@ private struct CronField: Hashable, Sendable {
     /// The lowest matching value. The parser never produces an empty field.
     var lowest: Int { raw.trailingZeroBitCount }
 
-    func firstValue(from value: Int) -> Int? {
+    func firstMatchingValue(atOrAfter value: Int) -> Int? {
         guard value < 64, raw >> UInt64(value) != 0 else { return nil }
         return value + (raw >> UInt64(value)).trailingZeroBitCount
     }
 }
 
 extension Limits {
-    /// The number of days to search before concluding that an expression never matches. February 29 falls on a given
-    /// weekday every 28 years, or after 40 years if a century skips its leap year.
+    /// The number of days to search before concluding that a cron expression never matches. The search covers 41 years,
+    /// because February 29 can take up to 40 years to fall on the same weekday again.
     static let cronHorizonDays: Int64 = 41 * 366
 }

@@ -21,31 +21,32 @@ public struct CronTimes: Hashable, Sendable {
 
     /// Returns the first firing time after `time`, or nil if there is none according to the known time zone rules.
     public func nextFiring(after time: Timestamp) -> Timestamp? {
-        let second = (time.milliseconds - CivilTime.modulo(time.milliseconds, 1000)) / 1000
+        let second = (time.milliseconds - CivilTime.flooredModulo(time.milliseconds, by: 1000)) / 1000
         return nextFiringSecond(atOrAfter: second + 1).map { Timestamp(milliseconds: $0 * 1000) }
     }
 
-    /// Returns the first firing time at or after `start`, in seconds since 1970. Searches each span with a constant UTC
-    /// offset in turn.
+    /// Returns the first firing time at or after `start`, in seconds since 1970, or nil if there is none. Searches one
+    /// period with a constant UTC offset at a time.
     private func nextFiringSecond(atOrAfter start: Int64) -> Int64? {
         let horizon = start + Limits.cronHorizonDays * CivilTime.daySeconds
         var from = start
         while from < horizon {
-            let span = zone.offsetSpan(containing: from)
+            let span = zone.offsetSpan(containingSecond: from)
             let end = min(span.end ?? horizon, horizon)
             var local = from + span.offset
             if !expression.hasWildcardTime, let change = span.start {
                 let before = change + span.previousOffset
                 let after = change + span.offset
-                // A matching time that the clock skipped fires at the moment of the change.
-                if from == change, before < after, expression.firstMatchingLocalTime(from: before, before: after) != nil
+                // If the clock jumped forward over a matching time, the schedule fires at the moment of the jump.
+                if from == change, before < after,
+                    expression.firstMatchingLocalTime(fromSecond: before, beforeSecond: after) != nil
                 {
                     return from
                 }
-                // Local times that the clock repeats have already fired.
+                // If the clock was set back, skip the repeated local times, because they have already fired.
                 if after < before { local = max(local, before) }
             }
-            if let found = expression.firstMatchingLocalTime(from: local, before: end + span.offset) {
+            if let found = expression.firstMatchingLocalTime(fromSecond: local, beforeSecond: end + span.offset) {
                 return found - span.offset
             }
             from = end

@@ -12,7 +12,7 @@ struct PosixTimeZone {
         case weekday(Int64, week: Int64, month: Int64)
 
         /// Returns this day of `year`, in days since 1970.
-        func daysSinceEpoch(in year: Int64) -> Int64 {
+        func daysSinceEpoch(inYear year: Int64) -> Int64 {
             let first = CivilTime.daysSinceEpoch(year: year, month: 1, day: 1)
             switch self {
             case .julian(let day):
@@ -23,7 +23,9 @@ struct PosixTimeZone {
                 let begin = CivilTime.daysSinceEpoch(year: year, month: month, day: 1)
                 let end = CivilTime.daysSinceEpoch(
                     year: month == 12 ? year + 1 : year, month: month == 12 ? 1 : month + 1, day: 1)
-                var day = begin + CivilTime.modulo(weekday - CivilTime.weekday(ofDay: begin), 7) + 7 * (week - 1)
+                var day =
+                    begin + CivilTime.flooredModulo(weekday - CivilTime.weekday(ofDaySinceEpoch: begin), by: 7) + 7
+                    * (week - 1)
                 while day >= end { day -= 7 }
                 return day
             }
@@ -35,11 +37,12 @@ struct PosixTimeZone {
 
     init(_ text: [UInt8]) { self.text = text }
 
-    /// Returns the clock changes that the rule defines after `last`, the time of the file's last explicit change.
-    mutating func clockChanges(after last: Int64?) throws(ScheduleError) -> [TimeZoneRules.Change] {
+    /// Returns the clock changes that the TZ string defines after `last`, the time of the TZif file's last listed
+    /// change. `last` is in seconds since 1970, or nil if the file lists no changes.
+    mutating func clockChanges(afterSecond last: Int64?) throws(ScheduleError) -> [TimeZoneRules.Change] {
         guard !text.isEmpty else { return [] }
         try skipZoneName()
-        let standard = -(try parseTime())
+        let standard = -(try parseTimeAsSeconds())
         guard position < text.count else {
             // The zone has no daylight saving time. The file's last explicit change, if any, has already set this
             // offset.
@@ -47,17 +50,17 @@ struct PosixTimeZone {
         }
         try skipZoneName()
         var summer = standard + 3600
-        if position < text.count, text[position] != UInt8(ascii: ",") { summer = -(try parseTime()) }
-        let start = try parseRule()
-        let end = try parseRule()
+        if position < text.count, text[position] != UInt8(ascii: ",") { summer = -(try parseTimeAsSeconds()) }
+        let start = try parseTransitionRule()
+        let end = try parseTransitionRule()
         guard position == text.count else {
             throw ScheduleError("unexpected characters after the TZ rule on its last line")
         }
         var changes: [TimeZoneRules.Change] = []
-        let firstYear = CivilTime.date(ofDay: CivilTime.day(ofSecond: last ?? 0)).year
+        let firstYear = CivilTime.date(ofDaySinceEpoch: CivilTime.daysSinceEpoch(ofSecondSinceEpoch: last ?? 0)).year
         for year in firstYear...max(firstYear, Limits.zoneYear) {
-            let begins = start.day.daysSinceEpoch(in: year) * CivilTime.daySeconds + start.time - standard
-            let ends = end.day.daysSinceEpoch(in: year) * CivilTime.daySeconds + end.time - summer
+            let begins = start.day.daysSinceEpoch(inYear: year) * CivilTime.daySeconds + start.time - standard
+            let ends = end.day.daysSinceEpoch(inYear: year) * CivilTime.daySeconds + end.time - summer
             changes.append(TimeZoneRules.Change(at: begins, offset: summer))
             changes.append(TimeZoneRules.Change(at: ends, offset: standard))
         }
@@ -79,25 +82,25 @@ struct PosixTimeZone {
 
     private func isLetter(_ byte: UInt8) -> Bool { (0x41...0x5A).contains(byte) || (0x61...0x7A).contains(byte) }
 
-    private mutating func parseRule() throws(ScheduleError) -> (day: Day, time: Int64) {
-        try expect(",")
+    private mutating func parseTransitionRule() throws(ScheduleError) -> (day: Day, time: Int64) {
+        try consumeRequired(",")
         let day: Day
         if consumeIfPresent("M") {
             let month = try parseNumber(in: 1...12)
-            try expect(".")
+            try consumeRequired(".")
             let week = try parseNumber(in: 1...5)
-            try expect(".")
+            try consumeRequired(".")
             day = .weekday(try parseNumber(in: 0...6), week: week, month: month)
         } else if consumeIfPresent("J") {
             day = .julian(try parseNumber(in: 1...365))
         } else {
             day = .ofYear(try parseNumber(in: 0...365))
         }
-        return (day, consumeIfPresent("/") ? try parseTime() : 7200)
+        return (day, consumeIfPresent("/") ? try parseTimeAsSeconds() : 7200)
     }
 
     /// Parses `[+-]hh[:mm[:ss]]`, and returns the value in seconds.
-    private mutating func parseTime() throws(ScheduleError) -> Int64 {
+    private mutating func parseTimeAsSeconds() throws(ScheduleError) -> Int64 {
         let isNegative = consumeIfPresent("-")
         if !isNegative { _ = consumeIfPresent("+") }
         var seconds = try parseNumber(in: 0...167) * 3600
@@ -130,7 +133,7 @@ struct PosixTimeZone {
         return true
     }
 
-    private mutating func expect(_ character: Unicode.Scalar) throws(ScheduleError) {
+    private mutating func consumeRequired(_ character: Unicode.Scalar) throws(ScheduleError) {
         guard consumeIfPresent(character) else {
             throw ScheduleError("the TZ rule on its last line is missing \"\(character)\"")
         }

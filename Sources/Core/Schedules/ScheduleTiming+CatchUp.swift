@@ -1,15 +1,16 @@
 public import ApusPrimitives
 
-/// Limits how far back a schedule's home node searches for missed firings.
+/// Limits how far back a node searches for a schedule's missed firings.
 extension ScheduleTiming {
-    /// Returns the time after which to search for firings that follow `last`.
+    /// Returns the time after which to search for due firings. The result is `lastEvaluated`, moved forward if
+    /// necessary so that:
     ///
-    /// - The result is at most `Limits.catchUpWindow` before `now`.
-    /// - With the catch-up policy `all`, at most `Limits.caughtUpFirings` firings follow the result.
-    func catchUpStart(after last: Timestamp, at now: Timestamp, catchUp: CatchUpPolicy) -> Timestamp {
-        let earliest = max(last, Timestamp(milliseconds: now.milliseconds - Limits.catchUpWindow))
+    /// - It is at most `Limits.catchUpWindow` before `now`.
+    /// - With the catch-up policy `all`, at most `Limits.caughtUpFirings` firings are due after it.
+    func catchUpStart(after lastEvaluated: Timestamp, at now: Timestamp, policy: CatchUpPolicy) -> Timestamp {
+        let earliest = max(lastEvaluated, Timestamp(milliseconds: now.milliseconds - Limits.catchUpWindow))
         let isLate = now.milliseconds - earliest.milliseconds > Limits.scheduleGrace
-        guard catchUp == .all, isLate, hasMoreFirings(than: Limits.caughtUpFirings, after: earliest, upTo: now) else {
+        guard policy == .all, isLate, hasMoreFirings(than: Limits.caughtUpFirings, after: earliest, upTo: now) else {
             return earliest
         }
         if case .interval(let milliseconds, _) = self {

@@ -18,17 +18,17 @@ public enum ScheduleTiming: Hashable, Sendable {
         }
     }
 
-    /// Returns the last firing in `(earliest, latest]`. `next(after:)` is monotonic, so a binary search finds the
-    /// firing in about 40 steps for any range.
+    /// Returns the last firing in `(earliest, latest]`, or nil if there is none. `nextFiring(after:)` is monotonic, so
+    /// a binary search finds the firing in about 40 iterations for any range.
     func lastFiring(after earliest: Timestamp, upTo latest: Timestamp) -> Timestamp? {
-        func nextFiringInRange(after time: Int64) -> Timestamp? {
+        func nextFiringInRange(afterMilliseconds time: Int64) -> Timestamp? {
             nextFiring(after: Timestamp(milliseconds: time)).flatMap { $0 <= latest ? $0 : nil }
         }
-        guard var found = nextFiringInRange(after: earliest.milliseconds) else { return nil }
+        guard var found = nextFiringInRange(afterMilliseconds: earliest.milliseconds) else { return nil }
         var (low, high) = (earliest.milliseconds, latest.milliseconds)
         while high - low > 1 {
             let middle = low + (high - low) / 2
-            if let later = nextFiringInRange(after: middle) {
+            if let later = nextFiringInRange(afterMilliseconds: middle) {
                 found = later
                 low = middle
             } else {
@@ -59,6 +59,8 @@ public struct DueFirings: Hashable, Sendable {
     /// The time up to which the schedule has been evaluated. The next evaluation starts after this time.
     public var evaluatedUpTo: Timestamp
 
+    /// Computes the firings of a schedule that are due at `now`.
+    ///
     /// - Parameters:
     ///   - last: The `evaluatedUpTo` of the previous evaluation, or the time at which the schedule was created.
     ///   - now: The current time. No firing is due unless `now` is after `last`.
@@ -89,13 +91,15 @@ public struct DueFirings: Hashable, Sendable {
         Timestamp(milliseconds: now.milliseconds - Limits.scheduleGrace - 1)
     }
 
-    /// Returns the delay of a firing in milliseconds, from 0 to `jitter`. Every node computes the same delay for a
+    /// Returns the delay to add to a firing, from 0 to `jitter` milliseconds. Every node computes the same delay for a
     /// firing, but the delays of different firings and schedules appear random.
-    public static func jitter(of time: Timestamp, schedule: String, version: UInt64, upTo jitter: UInt64) -> UInt64 {
+    public static func jitterMilliseconds(
+        forFiringAt time: Timestamp, scheduleName: String, version: UInt64, maximum jitter: UInt64
+    ) -> UInt64 {
         guard jitter > 0 else { return 0 }
         // Seeds the generator from the FNV-1a hash of the schedule name, the version and the firing time.
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
-        for byte in schedule.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01B3 }
+        for byte in scheduleName.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01B3 }
         var generator = SeededGenerator(
             seed: hash ^ version &* 0x9E37_79B9_7F4A_7C15 ^ UInt64(bitPattern: time.milliseconds))
         return UInt64.random(in: 0...jitter, using: &generator)

@@ -46,14 +46,14 @@ public struct TimeZoneRules: Hashable, Sendable {
         let content: (initialOffset: Int64, changes: [Change])
         do throws(ScheduleError) {
             var reader = TimeZoneReader(bytes)
-            content = try reader.read()
+            content = try reader.readOffsetsAndChanges()
         } catch {
             throw ScheduleError("the node's tzdata file for \(name) is invalid: \(error)")
         }
         self.init(name: name, initialOffset: content.initialOffset, changes: content.changes)
     }
 
-    func offsetSpan(containing time: Int64) -> Span {
+    func offsetSpan(containingSecond time: Int64) -> Span {
         var (low, high) = (0, changes.count)
         while low < high {
             let middle = (low + high) / 2
@@ -92,26 +92,29 @@ private struct TimeZoneReader {
         var utcCount, standardCount, leapCount, timeCount, typeCount, letterCount: Int
     }
 
-    mutating func read() throws(ScheduleError) -> (initialOffset: Int64, changes: [TimeZoneRules.Change]) {
+    mutating func readOffsetsAndChanges() throws(ScheduleError) -> (
+        initialOffset: Int64, changes: [TimeZoneRules.Change]
+    ) {
         var header = try readHeader()
         var width = 4
         if header.version >= UInt8(ascii: "2") {
             // Skips the first data block, which exists for 32-bit readers and may be empty.
             let types = header.typeCount * 6 + header.letterCount
-            try skip(header.timeCount * 5 + types + header.leapCount * 8 + header.standardCount + header.utcCount)
+            try skip(
+                byteCount: header.timeCount * 5 + types + header.leapCount * 8 + header.standardCount + header.utcCount)
             header = try readHeader()
             width = 8
         }
         guard header.leapCount == 0 else { throw ScheduleError("time zones with leap seconds are not supported") }
         guard header.typeCount > 0 else { throw ScheduleError("the file defines no local time type") }
         var times: [Int64] = []
-        for _ in 0..<header.timeCount { times.append(try readInteger(width)) }
+        for _ in 0..<header.timeCount { times.append(try readInteger(byteCount: width)) }
         var kinds: [Int] = []
-        for _ in 0..<header.timeCount { kinds.append(Int(try readInteger(1) & 0xFF)) }
+        for _ in 0..<header.timeCount { kinds.append(Int(try readInteger(byteCount: 1) & 0xFF)) }
         var offsets: [Int64] = []
         for _ in 0..<header.typeCount {
-            offsets.append(try readInteger(4))
-            try skip(2)
+            offsets.append(try readInteger(byteCount: 4))
+            try skip(byteCount: 2)
         }
         guard kinds.allSatisfy({ $0 < offsets.count }) else {
             throw ScheduleError("the file refers to an undefined local time type")
@@ -122,14 +125,14 @@ private struct TimeZoneReader {
         guard times.last ?? 0 <= Limits.zoneTimes.upperBound else {
             throw ScheduleError("the file has a transition after the year 9999")
         }
-        // Clamps the times, because some files start with a transition at the Big Bang.
+        // Clamps the times, because some TZif files start with a placeholder transition billions of years in the past.
         times = times.map { max($0, Limits.zoneTimes.lowerBound) }
         guard offsets.allSatisfy({ abs($0) <= 26 * 3600 }) else { throw ScheduleError("a UTC offset is out of range") }
         var changes = zip(times, kinds).map { TimeZoneRules.Change(at: $0, offset: offsets[$1]) }
         if width == 8 {
-            try skip(header.letterCount + header.standardCount + header.utcCount)
+            try skip(byteCount: header.letterCount + header.standardCount + header.utcCount)
             var footer = PosixTimeZone(try readFooter())
-            changes += try footer.clockChanges(after: times.last)
+            changes += try footer.clockChanges(afterSecond: times.last)
         }
         return (offsets[0], changes)
     }
@@ -142,7 +145,7 @@ private struct TimeZoneReader {
         position += 20
         var counts: [Int] = []
         for _ in 0..<6 {
-            let count = try readInteger(4)
+            let count = try readInteger(byteCount: 4)
             guard (0...10_000).contains(count) else {
                 throw ScheduleError("the file header has an invalid entry count (\(count))")
             }
@@ -153,13 +156,13 @@ private struct TimeZoneReader {
             timeCount: counts[3], typeCount: counts[4], letterCount: counts[5])
     }
 
-    private mutating func skip(_ count: Int) throws(ScheduleError) {
+    private mutating func skip(byteCount count: Int) throws(ScheduleError) {
         guard bytes.count - position >= count else { throw ScheduleError("the file is truncated") }
         position += count
     }
 
     /// Reads a signed big-endian integer of `width` bytes.
-    private mutating func readInteger(_ width: Int) throws(ScheduleError) -> Int64 {
+    private mutating func readInteger(byteCount width: Int) throws(ScheduleError) -> Int64 {
         guard bytes.count - position >= width else { throw ScheduleError("the file is truncated") }
         var value: UInt64 = 0
         for byte in bytes[position..<position + width] { value = value << 8 | UInt64(byte) }

@@ -13,11 +13,12 @@ public import ApusPrimitives
 /// - A schedule is not evaluated if it is paused, or if this node cannot compute its times. Resuming creates a new
 ///   version that starts at that moment, so firings during the pause do not count as missed.
 public struct Timetable: Sendable {
-    /// A schedule as the view defines it.
+    /// The definition of a schedule in the current cluster view.
     public struct Plan: Hashable, Sendable {
         public var name: String
         public var version: UInt64
-        /// The term of the schedule's home ledger. A change of term discards this node's state for the schedule.
+        /// The term of the ledger that is responsible for the schedule. When the term changes, this node discards its
+        /// state for the schedule.
         public var term: UInt64
         /// The time before which the schedule never fires.
         public var since: Timestamp
@@ -36,7 +37,7 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// A firing that is due and must be decided now.
+    /// A firing that is due. The caller must now either create its task or skip it.
     public struct Due: Hashable, Sendable {
         public var name: String
         public var version: UInt64
@@ -58,7 +59,8 @@ public struct Timetable: Sendable {
         public var name: String
         /// The most recent missed times in ascending order, at most `Limits.recentFirings`.
         public var times: [Timestamp]
-        /// The error of the last attempt to fire. Nil if no node was available to try.
+        /// The error of the last attempt to fire the schedule. Nil if no attempt failed on this node, for example
+        /// because no node was available.
         public var reason: String?
     }
 
@@ -66,20 +68,22 @@ public struct Timetable: Sendable {
         let plan: Plan
         /// The schedule's firing times. Nil if this node cannot compute them.
         let timing: ScheduleTiming?
-        /// The time up to which all firings are decided.
+        /// The time up to which every firing has been fired, skipped or recorded as missed.
         var evaluatedUpTo: Timestamp
         /// The time of the next evaluation. Nil if no evaluation is scheduled.
         var evaluateAt: Timestamp?
-        /// The due times from the last evaluation that are not decided yet.
+        /// The due firing times from the last evaluation that have not been fired or skipped yet.
         var pending: ArraySlice<Timestamp> = []
-        /// The time up to which the last evaluation searched. `pending` holds all undecided firings until then.
+        /// The end of the time range that the last evaluation searched. `pending` holds all unhandled firings up to
+        /// this time.
         var horizon: Timestamp
         var recent: [FiringRecord] = []
         var problem: String?
-        /// The decided firing times, newest last. These times never fire again, even if the clock was ahead and reaches
-        /// them a second time. The keys of their tasks would have expired by then, and could not prevent duplicates.
+        /// The ranges of firing times that were already fired or skipped, newest last. They prevent duplicates if the
+        /// clock was ahead and reaches these times a second time. The tasks' idempotency keys cannot do that, because
+        /// they may have expired by then.
         var decided: [DecidedRange] = []
-        /// The reason why the last firing in `recent` was missed.
+        /// The reason why the last firing in `recent` was missed, or nil if the reason is unknown.
         var missReason: String?
 
         mutating func appendRecentFiring(_ firing: FiringRecord) {
@@ -88,7 +92,7 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// A range of consecutive firing times that are all decided.
+    /// A range of consecutive firing times that were all fired or skipped.
     private struct DecidedRange: Sendable {
         let from: Timestamp
         var to: Timestamp
@@ -103,13 +107,13 @@ public struct Timetable: Sendable {
     /// The earliest time at which a schedule must be evaluated. Nil if no evaluation is scheduled.
     public var nextEvaluation: Timestamp? { rows.lazy.compactMap(\.evaluateAt).min() }
 
-    /// Replaces the set of schedules whose home is this node. `plans` must be sorted by name.
+    /// Replaces the set of schedules that this node evaluates. `plans` must be sorted by name.
     ///
-    /// - Parameter resolve: Called for each new or changed schedule. Returns the schedule's timing, and the last time
-    ///   known to be decided, if any.
+    /// - Parameter resolve: Called for each new or changed schedule. Returns the schedule's timing, and the time of the
+    ///   last firing known to be handled, if any.
     public mutating func install(
         _ plans: [Plan], at now: Timestamp,
-        _ resolve: (Plan) throws(ScheduleError) -> (timing: ScheduleTiming, decided: Timestamp?)
+        resolveTiming resolve: (Plan) throws(ScheduleError) -> (timing: ScheduleTiming, decided: Timestamp?)
     ) {
         let known = Dictionary(rows.map { ($0.plan.name, $0) }, uniquingKeysWith: { first, _ in first })
         rows = plans.map { plan in
@@ -132,12 +136,12 @@ public struct Timetable: Sendable {
     /// calling this method again.
     public mutating func nextDueFiring(at now: Timestamp) -> Due? {
         for index in rows.indices {
-            rewindIfClockWentBack(index, to: now)
+            rewindIfClockWentBack(forRowAt: index, now: now)
             while let evaluateAt = rows[index].evaluateAt, evaluateAt <= now, let timing = rows[index].timing {
                 if let time = rows[index].pending.first {
                     return Due(name: rows[index].plan.name, version: rows[index].plan.version, time: time)
                 }
-                findDueFirings(index, timing, at: now)
+                queueDueFirings(forRowAt: index, timing: timing, at: now)
             }
         }
         return nil
@@ -145,7 +149,7 @@ public struct Timetable: Sendable {
 
     /// Rewinds a schedule that was evaluated while the clock was ahead, so that those times are evaluated again when
     /// they arrive. Times that already fired do not create a second task.
-    private mutating func rewindIfClockWentBack(_ index: Int, to now: Timestamp) {
+    private mutating func rewindIfClockWentBack(forRowAt index: Int, now: Timestamp) {
         let latest = max(rows[index].plan.since, now)
         guard rows[index].evaluateAt != nil,
             rows[index].evaluatedUpTo.milliseconds - latest.milliseconds > Limits.scheduleGrace
@@ -156,29 +160,31 @@ public struct Timetable: Sendable {
         rows[index].evaluateAt = latest
     }
 
-    private mutating func findDueFirings(_ index: Int, _ timing: ScheduleTiming, at now: Timestamp) {
+    private mutating func queueDueFirings(forRowAt index: Int, timing: ScheduleTiming, at now: Timestamp) {
         let catchUp = rows[index].plan.catchUp
-        let start = timing.catchUpStart(after: rows[index].evaluatedUpTo, at: now, catchUp: catchUp)
+        let start = timing.catchUpStart(after: rows[index].evaluatedUpTo, at: now, policy: catchUp)
         let due = DueFirings(timing, after: start, at: now, catchUp: catchUp)
         let decided = rows[index].decided
         func isUndecided(_ time: Timestamp) -> Bool { !decided.contains { $0.from <= time && time <= $0.to } }
         switch catchUp {
         case .none:
             recordMissedFirings(
-                index,
-                timing.recentFirings(after: start, upTo: DueFirings.missedFiringCutoff(at: now)).filter(isUndecided))
+                forRowAt: index,
+                times: timing.recentFirings(after: start, upTo: DueFirings.missedFiringCutoff(at: now)).filter(
+                    isUndecided))
         // The last missed firing runs in place of all missed firings.
         case .one: break
         case .all:
             recordMissedFirings(
-                index, timing.recentFirings(after: rows[index].evaluatedUpTo, upTo: start).filter(isUndecided))
+                forRowAt: index,
+                times: timing.recentFirings(after: rows[index].evaluatedUpTo, upTo: start).filter(isUndecided))
         }
         rows[index].pending = due.times.filter(isUndecided)[...]
         rows[index].horizon = due.evaluatedUpTo
-        if rows[index].pending.isEmpty { scheduleNextEvaluation(index, timing) }
+        if rows[index].pending.isEmpty { scheduleNextEvaluation(forRowAt: index, timing: timing) }
     }
 
-    private mutating func recordMissedFirings(_ index: Int, _ times: [Timestamp]) {
+    private mutating func recordMissedFirings(forRowAt index: Int, times: [Timestamp]) {
         guard let last = times.last else { return }
         // Missed times are never evaluated again, even if the next firing fails.
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, last)
@@ -201,24 +207,24 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// Completes an evaluation whose firings are all decided, and schedules the next evaluation.
-    private mutating func scheduleNextEvaluation(_ index: Int, _ timing: ScheduleTiming) {
+    /// Completes an evaluation after all its due firings are handled, and schedules the next evaluation.
+    private mutating func scheduleNextEvaluation(forRowAt index: Int, timing: ScheduleTiming) {
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, rows[index].horizon)
         rows[index].problem = nil
         rows[index].evaluateAt = timing.nextFiring(after: rows[index].evaluatedUpTo)
     }
 
-    /// Records that a firing is decided, although the decision may not be committed yet.
+    /// Records that a due firing was fired or skipped. The corresponding ledger entry may not be committed yet.
     public mutating func markDecided(_ due: Due) {
-        guard let index = index(of: due), rows[index].pending.first == due.time else { return }
+        guard let index = rowIndex(for: due), rows[index].pending.first == due.time else { return }
         rows[index].pending.removeFirst()
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, due.time)
         guard let timing = rows[index].timing else { return }
-        recordDecidedTime(due.time, index, timing)
-        if rows[index].pending.isEmpty { scheduleNextEvaluation(index, timing) }
+        recordDecidedTime(due.time, forRowAt: index, timing: timing)
+        if rows[index].pending.isEmpty { scheduleNextEvaluation(forRowAt: index, timing: timing) }
     }
 
-    private mutating func recordDecidedTime(_ time: Timestamp, _ index: Int, _ timing: ScheduleTiming) {
+    private mutating func recordDecidedTime(_ time: Timestamp, forRowAt index: Int, timing: ScheduleTiming) {
         if let last = rows[index].decided.indices.last, timing.nextFiring(after: rows[index].decided[last].to) == time {
             rows[index].decided[last].to = time
         } else {
@@ -227,9 +233,9 @@ public struct Timetable: Sendable {
         }
     }
 
-    /// Records that a firing cannot be decided now, and schedules another evaluation.
-    public mutating func scheduleRetry(_ due: Due, _ problem: String, at now: Timestamp) {
-        guard let index = index(of: due) else { return }
+    /// Records why a due firing can be neither fired nor skipped now, and schedules another evaluation.
+    public mutating func scheduleRetry(of due: Due, reason problem: String, at now: Timestamp) {
+        guard let index = rowIndex(for: due) else { return }
         rows[index].pending = []
         rows[index].problem = problem
         rows[index].evaluateAt = Timestamp(milliseconds: now.milliseconds + Limits.firingRetryDelay)
@@ -237,11 +243,11 @@ public struct Timetable: Sendable {
 
     /// Adds a firing's committed outcome to the schedule's recent firings.
     public mutating func recordFiring(_ firing: FiringRecord, for due: Due) {
-        guard let index = index(of: due) else { return }
+        guard let index = rowIndex(for: due) else { return }
         rows[index].appendRecentFiring(firing)
     }
 
-    private func index(of due: Due) -> Int? {
+    private func rowIndex(for due: Due) -> Int? {
         var (low, high) = (0, rows.count)
         while low < high {
             let middle = (low + high) / 2
@@ -260,9 +266,9 @@ public struct Timetable: Sendable {
 }
 
 extension Limits {
-    /// The delay before a firing that could not be decided is retried, in milliseconds.
+    /// The delay in milliseconds before a failed attempt to fire a schedule is retried.
     public static let firingRetryDelay: Int64 = 250
-    /// The number of decided ranges kept per schedule. A new range starts whenever the clock jumps, or the node is busy
-    /// for longer than `scheduleGrace`.
+    /// The number of ranges of handled firing times that are remembered per schedule. A new range starts whenever the
+    /// clock jumps, or the node is busy for longer than `scheduleGrace`.
     fileprivate static let decidedRanges = 8
 }

@@ -4,8 +4,8 @@ public import ApusPrimitives
 public struct Member: Hashable, Sendable {
     public var id: NodeID
     public var profile: MemberProfile
-    /// Whether the member is handing over its work in order to leave. A generation never stops draining, so the view
-    /// records the flag for later proposers that gossip has not reached yet.
+    /// Whether the member is handing over its work in order to leave. Draining is permanent for a process, so the view
+    /// records it for later proposers that have not yet learned of it through gossip.
     public var isDraining: Bool
 
     public init(id: NodeID, profile: MemberProfile, isDraining: Bool = false) {
@@ -28,7 +28,8 @@ public struct LedgerAssignment: Hashable, Sendable {
     public var primary: StoreHolder
     /// The replicas other than the primary, sorted by name.
     public var backups: [StoreHolder]
-    /// The member for which the ledger was created. Once that member's store has left the view, the ledger only drains.
+    /// The member for which the ledger was created. Once that member's store has left the view, the ledger only
+    /// finishes its remaining tasks.
     public var founder: StoreHolder
 
     public init(id: LedgerID, term: Term, primary: StoreHolder, backups: [StoreHolder], founder: StoreHolder) {
@@ -41,7 +42,7 @@ public struct LedgerAssignment: Hashable, Sendable {
 
     /// The primary, followed by the backup replicas.
     public var replicas: [StoreHolder] { [primary] + backups }
-    public func isHeld(by node: NodeName) -> Bool { primary.name == node || backups.contains { $0.name == node } }
+    public func hasReplica(on node: NodeName) -> Bool { primary.name == node || backups.contains { $0.name == node } }
 }
 
 /// A ledger that a view removed because all of its replicas are known to be lost.
@@ -91,17 +92,18 @@ public struct View: Hashable, Sendable {
     public var settings: ClusterSettings
     /// The most recently lost ledgers, oldest first. At most `Limits.lostLedgers`.
     public var losses: [LedgerLoss]
-    /// The sorted members of the previous view that this view removed and whose exit is proven, so that no fencing
-    /// delay applies to them (rule R3). A change of this list alone never causes a new view.
+    /// The members that this view removed and whose processes have provably exited, sorted by ID. Their tasks can
+    /// restart without the usual wait for their permits to expire (rule R3). A change of this list alone never causes a
+    /// new view.
     public var exits: [NodeID]
-    /// The registry marker that validates tiebreak claims for the next view in a two-voter cluster (`TieBreaker`). If
-    /// nil, a voter can continue alone only with an exit proof.
+    /// The random registry key whose presence proves that the registry has lost no tiebreak claims, in a two-voter
+    /// cluster (`TieBreaker`). If nil, a voter can continue alone only if the other voter has provably exited.
     public var tieMarker: UInt64?
     /// The task counts of deleted ledgers, kept so that the cluster's totals never decrease.
     public var retired = Retired()
 
-    /// Task counts that are not subject to consensus. Views that differ only in these counts are equal, because earlier
-    /// releases omit them.
+    /// Task counts that are not subject to consensus. All values compare as equal, because earlier releases omit the
+    /// counts and their views must still match.
     public struct Retired: Hashable, Sendable {
         public var counts = TaskCounts()
 
@@ -131,7 +133,7 @@ public struct View: Hashable, Sendable {
 
     public func member(_ name: NodeName) -> Member? { members.first { $0.id.name == name } }
     public func member(_ id: NodeID) -> Member? { members.first { $0.id == id } }
-    /// Returns the ledger whose primary makes the decisions about the shard's keys.
+    /// Returns the ledger that holds the shard's keys, or nil if the view has no ledgers.
     public func homeLedger(of shard: KeyShard) -> LedgerAssignment? { ledger(shards[Int(shard.rawValue)]) }
     public func shards(of ledger: LedgerID) -> Set<KeyShard> {
         Set(shards.indices.lazy.filter { shards[$0] == ledger }.map { KeyShard(rawValue: UInt8($0)) })

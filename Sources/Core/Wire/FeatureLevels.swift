@@ -11,15 +11,15 @@ extension Limits {
     public static let featureLevel = alertsFeatureLevel
     public static let appsFeatureLevel: UInt64 = 1
     public static let tokensFeatureLevel: UInt64 = 2
-    /// Adds the requests for the metrics history, error groups and workflow steps.
+    /// The feature level that adds the requests for the metrics history, error groups and workflow steps.
     public static let historyFeatureLevel: UInt64 = 3
-    /// Adds unique keys, waiting tasks and suspended attempts, step groups, workflow retries, and the requests for
-    /// backup files.
+    /// The feature level that adds unique keys, waiting tasks, suspended attempts, step groups, workflow retries, and
+    /// the requests for backup files.
     public static let waitsFeatureLevel: UInt64 = 4
-    /// At this level, the owner retries a step together with its workflow. Nodes only report this level; no view needs
-    /// it.
+    /// The feature level at which an owner retries a step together with its workflow. Nodes advertise this level, but
+    /// no view requires it.
     public static let retryRulesFeatureLevel: UInt64 = 5
-    /// Adds the request for stalled ordering keys, and filters by finish time. Nodes only report this level; no view
-    /// needs it.
+    /// The feature level that adds the request for stalled ordering keys, and filters by finish time. Nodes advertise
+    /// this level, but no view requires it.
     public static let alertsFeatureLevel: UInt64 = 6
 }

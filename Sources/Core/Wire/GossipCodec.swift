@@ -41,7 +41,7 @@ public struct GossipCodec: Sendable {
         writer.writeVarint(message.viewNumber)
         writer.writeGossipBody(message.body)
         writer.writeArray(message.rumors) { $0.writeRumor($1) }
-        writer.writeField(1, message.cluster, unless: 0) { $0.writeUInt64($1) }
+        writer.writeField(1, message.cluster, unlessEqualTo: 0) { $0.writeUInt64($1) }
         return writer.bytes
     }
 
@@ -70,7 +70,7 @@ public struct GossipCodec: Sendable {
                 rumors: try reader.readArray(upTo: GossipMessage.maximumRumors, "rumors") { reader throws(WireError) in
                     try reader.readRumor()
                 })
-            try reader.readFields(isLast: true) { reader, number throws(WireError) in
+            try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
                 guard number == 1 else { return false }
                 message.cluster = try reader.readUInt64()
                 return true
@@ -147,7 +147,8 @@ extension ByteWriter {
         }
     }
 
-    /// Writes one record of a push-pull exchange. Instants are encoded as ages.
+    /// Writes one member's record for a full gossip state exchange (push-pull). Instants are encoded as ages, so the
+    /// nodes' clocks need not agree.
     public mutating func writeMemberRecord(_ record: MemberRecord) {
         writeNodeID(record.id)
         writeMemberProfile(record.profile)
@@ -158,7 +159,7 @@ extension ByteWriter {
         writeVarint(record.viewNumber)
         writeOptional(record.reportedAt) { $0.writeInstant($1) }
         writeBool(record.isExitProven)
-        endFields()
+        writeEndOfFields()
     }
 }
 

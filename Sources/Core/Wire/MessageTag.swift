@@ -8,11 +8,12 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case append = 1
     /// Primary to replica: one part of a full copy of the ledger.
     case copy = 2
-    /// Stale replica to primary: entries that no other replica may have.
+    /// From a stale replica to the primary: entries to adopt, which the other replicas may lack.
     case offer = 3
-    /// Owner to thief: tasks to run.
+    /// From a task owner to a node that is stealing work: tasks to run.
     case grant = 4
-    /// Owner to executor: checks whether grants arrived. The executor rejects the missing ones from then on.
+    /// From a task owner to an executor: checks which granted tasks the executor has received. The executor rejects the
+    /// others if they arrive later.
     case holds = 5
     /// Any node to the owner: reads a task, or waits for its outcome.
     case lookup = 6
@@ -22,7 +23,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case cancel = 8
     /// Any node to all: reads a node's status report.
     case status = 9
-    /// Any node to a node with capacity: tasks to accept.
+    /// From any node to a node with spare capacity: forwards submitted tasks for that node to accept.
     case forward = 10
     /// Voter to replicas: finds the longest replica before a failover.
     case positions = 11
@@ -36,11 +37,11 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case changeTask = 15
     /// Any node to all: retries or purges the dead letters that match a filter.
     case changeDeadLetters = 16
-    /// Any node to the home of the keys: tasks with keys to accept.
+    /// From any node to the node that holds the keys: tasks with idempotency or ordering keys to accept.
     case keyed = 17
-    /// Old home to new home: the keys of shards that are moving.
+    /// From a key shard's old ledger to its new ledger: the idempotency keys of the shards that are moving.
     case ship = 18
-    /// Any node to each primary: reads the part of a backup file that follows a cursor.
+    /// From any node to each primary: exports the next part of a backup file, starting at a cursor.
     case export = 81
     /// Any node to each primary: checks which tasks of a backup file the ledger knows.
     case recognize = 82
@@ -52,7 +53,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case order = 20
     /// Any node to all: cancels all unfinished tasks that match a filter.
     case cancelAll = 21
-    /// Any node to the owner: checks whether the dependencies of other tasks have finished.
+    /// From any node to a task owner: checks whether parent tasks, on which the sender's tasks depend, have finished.
     case parents = 24
     /// Any node to the owner: reads a workflow and its tasks.
     case workflow = 25
@@ -64,7 +65,8 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case groupedSteps = 85
     /// Any node to the owner: reads a page of the outcomes of a group.
     case pagedParents = 86
-    /// Owner to a queue's home: requests credits for a rate or concurrency limit.
+    /// From a task owner to the node that enforces a queue's rate or concurrency limit: requests credits to start
+    /// tasks.
     case claim = 30
     /// Any node to all: reads the status of schedules.
     case schedules = 31
@@ -72,11 +74,12 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case keep = 48
     /// Any node to a node that stores a large result: reads one part.
     case read = 49
-    /// Node that stores large results to their owner: checks which results may be deleted.
+    /// From a node that stores large results to the tasks' owner: checks which of those results may be deleted.
     case needed = 50
-    /// Owner to a node that stores a large result: verifies that replica.
+    /// From a task owner to a node that stores a large result: verifies that node's copy of the result.
     case scrub = 51
-    /// Any node to all: waits until a view, and so a change of settings, is installed everywhere.
+    /// From any node to all nodes: waits until each node has installed a given view, and so has applied its settings
+    /// changes.
     case installed = 53
     /// A worker's node to an owner: renews the worker's leases, acquires new ones, and previews the next tasks.
     case acquireLeases = 54
@@ -102,9 +105,10 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case historyAggregate = 74
     /// Any node to all: reads a page of the task archive.
     case searchArchive = 75
-    /// Any node to all: exchanges the archive entries that are hidden because their tasks were purged or retried.
+    /// From any node to all nodes: exchanges the list of archived tasks that searches must hide because they were
+    /// purged or retried.
     case hidden = 76
-    /// Replica of a history file to any node: reads the missing bytes of that file.
+    /// From a node that holds part of a metrics history file to any node: reads the missing bytes of that file.
     case historyChunk = 69
     /// Any node to all: reads errors, grouped by cause.
     case errors = 79
@@ -115,12 +119,12 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
 
     // Messages without a response.
 
-    /// Between voters and members: Paxos messages and decided views.
-    /// When it is relayed, it is sent as a request with an empty response.
+    /// Between voters and members: Paxos messages and decided views. When relayed through a third node, the message is
+    /// sent as a request with an empty response.
     case view = 32
     /// Any node to voters: proposes changes of ledgers or settings for the next view.
     case evidence = 33
-    /// Thief to owner: requests tasks.
+    /// From a node that is stealing work to a task owner: requests tasks.
     case steal = 34
     /// Executor to owner: these attempts have started.
     case began = 35
@@ -134,11 +138,11 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case noted = 39
     /// Node to node: the task types and queues that the sender runs in its own slots.
     case serves = 40
-    /// Owner to a node that sent `parents`: these tasks have finished.
+    /// From a task owner to a node that sent a `parents` request: these parent tasks have finished.
     case parentsEnded = 44
     /// Any node to the owner: a replica of a large result is damaged or missing.
     case doubt = 52
-    /// Any node to owners: workers on this node are waiting for these kinds of tasks.
+    /// From any node to task owners: workers on the sending node are waiting for these kinds of tasks.
     case expect = 56
     /// Owner to a node with workers: tasks are ready, or a lease has ended.
     case ready = 57

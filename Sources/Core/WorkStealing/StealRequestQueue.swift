@@ -24,13 +24,13 @@ public struct StealRequestQueue: Sendable {
     /// The total number of tasks that the waiting thieves have requested.
     public var wanted: Int { requests.reduce(0) { $0 + $1.wanted } }
 
-    public mutating func enqueueRequest(from thief: NodeID, wanted: Int, minimumPriority: UInt8, at now: Instant) {
+    public mutating func enqueueRequest(from thief: NodeID, taskCount: Int, minimumPriority: UInt8, at now: Instant) {
         let request = Request(
-            thief: thief, wanted: min(wanted, Limits.stolenTasks), minimumPriority: minimumPriority,
+            thief: thief, wanted: min(taskCount, Limits.stolenTasks), minimumPriority: minimumPriority,
             expiresAt: now + Limits.stealRequestTimeout)
         if let index = requests.firstIndex(where: { $0.thief == thief }) {
-            if wanted > 0 { requests[index] = request } else { requests.remove(at: index) }
-        } else if wanted > 0, requests.count < Limits.members {
+            if taskCount > 0 { requests[index] = request } else { requests.remove(at: index) }
+        } else if taskCount > 0, requests.count < Limits.members {
             requests.append(request)
         }
     }
@@ -40,23 +40,23 @@ public struct StealRequestQueue: Sendable {
         if !requests.contains(where: { $0.thief == request.thief }) { requests.append(request) }
     }
 
-    public mutating func remove(_ thief: NodeID) { requests.removeAll { $0.thief == thief } }
+    public mutating func removeRequest(from thief: NodeID) { requests.removeAll { $0.thief == thief } }
 
-    /// Returns the next request to serve and its share of `ready` tasks. Returns nil if no thief is waiting or no task
-    /// is ready.
-    public mutating func nextRequest(ready: Int, at now: Instant) -> (request: Request, limit: Int)? {
+    /// Returns the next steal request to serve, and the maximum number of tasks to grant to its thief. Returns nil if
+    /// no thief is waiting or no task is ready.
+    public mutating func nextRequest(readyTaskCount: Int, at now: Instant) -> (request: Request, limit: Int)? {
         while let first = requests.first, first.expiresAt <= now { requests.removeFirst() }
-        guard ready > 0, let first = requests.first else { return nil }
-        return (first, min(first.wanted, max(1, ready / (requests.count + 1))))
+        guard readyTaskCount > 0, let first = requests.first else { return nil }
+        return (first, min(first.wanted, max(1, readyTaskCount / (requests.count + 1))))
     }
 
     /// Removes the first request after its thief was granted `count` tasks.
     ///
-    /// If the victim has tasks remaining, the thief has its share and sends a new request when it needs more. Otherwise
-    /// the unfilled part of the request moves to the end of the queue.
-    public mutating func recordGrant(_ count: Int, remaining: Int) {
+    /// If this node still has ready tasks, the thief has received its share, and sends a new request when it needs
+    /// more. Otherwise the unfilled part of the request moves to the end of the queue.
+    public mutating func recordGrant(taskCount count: Int, remainingReadyTasks: Int) {
         guard var first = requests.popFirst() else { return }
         first.wanted -= count
-        if remaining == 0, first.wanted > 0 { requests.append(first) }
+        if remainingReadyTasks == 0, first.wanted > 0 { requests.append(first) }
     }
 }

@@ -25,12 +25,12 @@ public struct Thief: Sendable {
         public var soonFreeSlots: Int
         /// The number of stolen tasks that wait for a slot on this node.
         public var held: Int
-        /// The estimated total run time of the held tasks.
+        /// The estimated total run time of the stolen tasks that wait for a slot.
         public var heldWork: Duration
         public var ready: Int
         /// The priority of the node's best ready task, or 0 if it has none.
         public var headPriority: UInt8
-        /// Whether the node accepts no work, because it is draining or fenced.
+        /// Whether the node accepts no work, because it is draining or may not start tasks.
         public var isPaused: Bool
 
         public init(
@@ -79,7 +79,7 @@ public struct Thief: Sendable {
         }
     }
 
-    /// Updates a peer's load from gossip or from the digest in a grant.
+    /// Updates a peer's load from gossip, or from the load summary that came with its granted tasks.
     public mutating func updateLoad(_ load: LoadDigest, of id: NodeID) {
         guard let index = victims.firstIndex(where: { $0.id == id }) else { return }
         victims[index].ready = Int(load.ready)
@@ -87,9 +87,9 @@ public struct Thief: Sendable {
         victims[index].isDraining = load.isDraining
     }
 
-    /// Records a grant of `count` tasks and the victim's new load. A victim that still has ready tasks has dropped the
-    /// request.
-    public mutating func recordGrant(_ count: Int, from id: NodeID, load: LoadDigest) {
+    /// Records that a peer granted `count` tasks, and updates that peer's load. If the peer still has ready tasks, it
+    /// has discarded the rest of the request, so nothing remains outstanding.
+    public mutating func recordGrant(taskCount count: Int, from id: NodeID, load: LoadDigest) {
         updateLoad(load, of: id)
         guard let index = victims.firstIndex(where: { $0.id == id }) else { return }
         victims[index].outstanding = load.ready > 0 ? 0 : max(0, victims[index].outstanding - count)
@@ -102,53 +102,58 @@ public struct Thief: Sendable {
     }
 
     /// Returns the number of tasks that the node can accept now.
-    func wantedTaskCount(_ local: LocalLoad) -> Int {
-        // Use the estimated time of the held tasks instead of their number, because their types may differ from those
-        // that ran last. Count only slots that will be free soon, so that no task waits behind one of unknown duration.
-        let spareTime = Limits.batchTime * (local.freeSlots + local.soonFreeSlots) - local.heldWork
-        guard spareTime > .zero else { return max(0, local.freeSlots - local.held) }
+    func taskCountToSteal(given localLoad: LocalLoad) -> Int {
+        // Measure the waiting stolen tasks by estimated run time instead of by count, because their types may differ
+        // from the tasks that ran last. Count only slots that are free or will be free soon, so that no stolen task
+        // waits behind a task of unknown duration.
+        let spareTime = Limits.batchTime * (localLoad.freeSlots + localLoad.soonFreeSlots) - localLoad.heldWork
+        guard spareTime > .zero else { return max(0, localLoad.freeSlots - localLoad.held) }
         let batch = (spareTime.secondsValue / meanDuration.secondsValue).rounded(.up)
-        return local.freeSlots + min(max(1, Int(batch)), Limits.stolenTasks - min(local.held, Limits.stolenTasks))
+        return localLoad.freeSlots
+            + min(max(1, Int(batch)), Limits.stolenTasks - min(localLoad.held, Limits.stolenTasks))
     }
 
     /// Returns the steal requests to send now. Call this when a slot becomes free, a grant arrives or a peer's load
     /// changes, and periodically because requests expire.
-    public mutating func makeStealRequests(for local: LocalLoad, at now: Instant) -> [Request] {
-        guard !local.isPaused, !victims.isEmpty else { return [] }
+    public mutating func makeStealRequests(for localLoad: LocalLoad, at now: Instant) -> [Request] {
+        guard !localLoad.isPaused, !victims.isEmpty else { return [] }
         for index in victims.indices where now - victims[index].requestedAt >= Limits.stealRequestTimeout {
             victims[index].outstanding = 0
         }
-        if local.ready > 0 { return highPriorityRequests(local, now) }
-        let wanted = wantedTaskCount(local)
+        if localLoad.ready > 0 { return makeRequestsForHigherPriorityTasks(given: localLoad, at: now) }
+        let wanted = taskCountToSteal(given: localLoad)
         var requests: [Request] = []
         let expected = victims.reduce(0) { $0 + ($1.ready > 0 ? $1.outstanding : 0) }
-        if wanted > expected, let index = pickBusierVictim() {
-            addRequest(toVictimAt: index, wanted: wanted, minimumPriority: 1, at: now, into: &requests)
+        if wanted > expected, let index = indexOfBusierOfTwoRandomVictims() {
+            addRequest(toVictimAt: index, taskCount: wanted, minimumPriority: 1, at: now, into: &requests)
         }
-        guard local.freeSlots > 0 else { return requests }
-        // Park requests only for the free slots, so that a burst of submissions does not pile up on this node.
+        guard localLoad.freeSlots > 0 else { return requests }
+        // Leave requests waiting at peers only for the free slots, so that a burst of submissions does not pile up on
+        // this node.
         for index in victims.indices.prefix(Limits.victims) where victims[index].outstanding == 0 {
-            addRequest(toVictimAt: index, wanted: local.freeSlots, minimumPriority: 1, at: now, into: &requests)
+            addRequest(toVictimAt: index, taskCount: localLoad.freeSlots, minimumPriority: 1, at: now, into: &requests)
         }
         return requests
     }
 
-    private mutating func highPriorityRequests(_ local: LocalLoad, _ now: Instant) -> [Request] {
-        let slots = local.freeSlots > 0 ? local.freeSlots : local.held == 0 ? min(1, local.soonFreeSlots) : 0
+    private mutating func makeRequestsForHigherPriorityTasks(given localLoad: LocalLoad, at now: Instant) -> [Request] {
+        let slots =
+            localLoad.freeSlots > 0 ? localLoad.freeSlots : localLoad.held == 0 ? min(1, localLoad.soonFreeSlots) : 0
         guard slots > 0,
             let index = victims.indices.max(by: { victims[$0].headPriority < victims[$1].headPriority }),
-            victims[index].headPriority >= local.headPriority + Limits.priorityGap, victims[index].outstanding == 0,
+            victims[index].headPriority >= localLoad.headPriority + Limits.priorityGap, victims[index].outstanding == 0,
             !victims[index].isDraining
         else { return [] }
         var requests: [Request] = []
         addRequest(
-            toVictimAt: index, wanted: slots, minimumPriority: local.headPriority + Limits.priorityGap, at: now,
+            toVictimAt: index, taskCount: slots, minimumPriority: localLoad.headPriority + Limits.priorityGap, at: now,
             into: &requests)
         return requests
     }
 
-    /// Samples two victims that have ready tasks, and returns the index of the one with more.
-    private mutating func pickBusierVictim() -> Int? {
+    /// Samples two random peers that have ready tasks, and returns the index of the peer with more tasks. Returns nil
+    /// if no peer has ready tasks and is without an outstanding request.
+    private mutating func indexOfBusierOfTwoRandomVictims() -> Int? {
         let candidates = victims.indices.filter { victims[$0].ready > 0 && victims[$0].outstanding == 0 }
         guard let first = candidates.randomElement(using: &generator),
             let second = candidates.randomElement(using: &generator)
@@ -157,24 +162,24 @@ public struct Thief: Sendable {
     }
 
     private mutating func addRequest(
-        toVictimAt index: Int, wanted: Int, minimumPriority minimum: UInt8, at now: Instant,
+        toVictimAt index: Int, taskCount: Int, minimumPriority minimum: UInt8, at now: Instant,
         into requests: inout [Request]
     ) {
-        victims[index].outstanding = wanted
+        victims[index].outstanding = taskCount
         victims[index].requestedAt = now
-        requests.append(Request(victim: victims[index].id, wanted: wanted, minimumPriority: minimum))
+        requests.append(Request(victim: victims[index].id, wanted: taskCount, minimumPriority: minimum))
     }
 }
 
 extension Limits {
-    /// How long a request stays parked at a victim that has no ready tasks.
+    /// How long a steal request waits at a peer that has no ready tasks before it expires.
     public static let stealRequestTimeout = Duration.seconds(1)
-    /// The maximum number of peers at which an idle node parks requests.
+    /// The maximum number of peers at which an idle node keeps steal requests waiting.
     public static let victims = 16
     /// The maximum number of stolen tasks that wait for a slot.
     public static let stolenTasks = 1024
     /// The number of priority levels by which a peer's best task must exceed the local best task to be stolen first.
     public static let priorityGap: UInt8 = 2
-    /// The maximum size of one grant in bytes.
+    /// The maximum size of the stolen tasks that are sent in one message, in bytes.
     public static let grantBytes = 64 << 10
 }

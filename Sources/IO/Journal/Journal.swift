@@ -51,7 +51,8 @@ public final class Journal: @unchecked Sendable {
 
     /// The delay between attempts when the disk is full.
     static let retryDelay = Duration.seconds(1)
-    /// The idle time after which a watermark group is written to cover the last group (see `JournalCheck`).
+    /// The idle time after which an empty group is written to record that the last group was synced (see
+    /// `JournalCheck`).
     static let watermarkDelay = Duration.seconds(1)
 
     let volume: any Volume
@@ -64,7 +65,8 @@ public final class Journal: @unchecked Sendable {
     private var clockCorrections: ClockCorrections
     /// The position at which this process started appending.
     private let startPosition: JournalPosition
-    /// The groups that wait to be written. The first one is being written if `isFirstFinalized` is true.
+    /// The record groups that wait to be written. If `isFirstFinalized` is true, the first group is already being
+    /// written.
     var queue: [PendingGroup] = []
     var isFirstFinalized = false
     var bufferedBytes = 0
@@ -93,7 +95,7 @@ public final class Journal: @unchecked Sendable {
         case closed
     }
 
-    /// The kinds of step that are suspended until the next retry.
+    /// The kinds of disk operation that are postponed until the next retry.
     struct DeferredSteps: OptionSet {
         let rawValue: UInt8
         static let write = DeferredSteps(rawValue: 1)
@@ -124,7 +126,7 @@ public final class Journal: @unchecked Sendable {
         clockCorrections = recovered.clockCorrections
         clock = JournalClock(boottime: scheduler.boottime, microseconds: scheduler.microsecondsSince1970)
         snapshots = SnapshotState(recovered)
-        scheduleFlush()
+        scheduleNextStep()
     }
 
     // MARK: - Records
@@ -142,17 +144,17 @@ public final class Journal: @unchecked Sendable {
         bufferedBytes -= queue[index].bytes.count
         queue[index].append(record)
         bufferedBytes += queue[index].bytes.count
-        scheduleFlush()
+        scheduleNextStep()
         return true
     }
 
-    /// The last queued group, if records can still be added to it.
+    /// The last queued group if records can still be added to it, and otherwise nil.
     private var openGroup: PendingGroup? {
         queue.count > (isFirstFinalized ? 1 : 0) && queue[queue.count - 1].kind == .records ? queue.last : nil
     }
 
-    /// The instant relative to which the next record encodes its ages. Recovery reports it as `writtenAt` in
-    /// `JournalItem.record`.
+    /// The reference time for the next record, which stores its instants as ages relative to this time. Recovery
+    /// reports this time as `writtenAt` in `JournalItem.record`.
     public var epoch: Instant { openGroup?.begunAt ?? scheduler.now }
 
     /// Returns whether `append` would currently accept `records` records with a total size of `bytes`. Call this before
@@ -183,22 +185,22 @@ public final class Journal: @unchecked Sendable {
     }
 
     /// Whether the disk has no space for the next segment or the next group. Callers must reject new work while this is
-    /// true. Initially, about half a segment is still reserved for the outcomes of running tasks. The journal retries
-    /// every second.
+    /// true. When it first becomes true, about half a segment is normally still reserved for the outcomes of running
+    /// tasks. The journal checks for space again every second.
     public var isFull: Bool { shortage.isFull }
 
     // MARK: - Clock, status and closing
 
     /// Returns the timestamp for a group that was started `age` ago, in microseconds since 1970.
-    func groupTimestamp(forAge age: Duration) -> UInt64 {
-        clock.microseconds(at: scheduler.boottime) &- UInt64(max(0, age.nanoseconds) / 1000)
+    func timestampOfGroup(withAge age: Duration) -> UInt64 {
+        clock.microsecondsSince1970(at: scheduler.boottime) &- UInt64(max(0, age.nanoseconds) / 1000)
     }
 
     /// Persists a correction if the wall clock has been adjusted. Must be called every second.
     public func recordWallClockAdjustmentIfNeeded() {
         guard failure == nil, lifecycle == .open,
-            let difference = clock.unrecordedOffset(
-                fromWallClock: scheduler.microsecondsSince1970, at: scheduler.boottime)
+            let difference = clock.takeNewWallClockOffset(
+                wallClockMicroseconds: scheduler.microsecondsSince1970, at: scheduler.boottime)
         else { return }
         clockCorrections.addCorrection(microseconds: difference, from: startPosition)
         // A failed write is not fatal, because it only leaves the timestamps uncorrected.
@@ -207,7 +209,8 @@ public final class Journal: @unchecked Sendable {
         }
     }
 
-    /// The times from submitting a write and its sync to the volume until the data was durable.
+    /// A histogram of the time that each synced write took, from its submission to the volume until the data was
+    /// durable.
     public var syncTimes: Histogram { counters.syncTimes }
 
     public var status: JournalStatus {
@@ -241,6 +244,6 @@ public final class Journal: @unchecked Sendable {
         closeCompletions.append(completion)
         lifecycle = .closing
         deferredSteps = []  // Retry the deferred steps one last time.
-        scheduleFlush()
+        scheduleNextStep()
     }
 }

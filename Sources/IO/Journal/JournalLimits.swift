@@ -8,7 +8,8 @@ extension Limits {
     public static let journalBufferBytes = 128 << 20
     /// The maximum size of a group that contains more than one record.
     static let journalGroupBytes = 4 << 20
-    /// The allowed segment sizes. The minimum is for tests; below 1 MiB, little space is reserved for task outcomes.
+    /// The allowed range of segment sizes, in bytes. Sizes below 1 MiB are meant for tests, because they reserve little
+    /// space for task outcomes when the disk is full.
     public static let journalSegmentBytes = 1024...(1 << 30)
     /// The maximum size of a segment file when reading. A segment can exceed its configured size by one oversized
     /// record.
@@ -17,13 +18,13 @@ extension Limits {
     static let journalClockFileBytes = 1 << 20
     /// The number of waiting completions at which the journal counts as congested.
     public static let journalWaiters = 65_536
-    /// The maximum number of queued calls to `perform`. Further calls fail with EBUSY.
+    /// The maximum number of queued calls to `Volume.perform`. Further calls fail with EBUSY.
     static let volumeCalls = 4096
-    /// The free space left for other writers when reserving space for a file. Capped at one sixteenth of the
-    /// reservation.
+    /// The free disk space, in bytes, that is left for other writers when space is reserved for a file. The margin is
+    /// at most one sixteenth of the reservation.
     static let volumeMarginBytes = 4 << 20
-    /// The number of zero bytes written at a time to pad a segment. The group that extends the padding waits for that
-    /// write.
+    /// The number of zero bytes written at a time to pad a segment ahead of its data. A record group that needs more
+    /// padding must wait for that write.
     static let paddingBytes = 256 << 10
     /// The maximum number of file descriptors that a volume keeps open.
     static let volumeDescriptors = 4

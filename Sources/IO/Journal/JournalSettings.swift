@@ -54,7 +54,7 @@ public enum JournalEvent: Sendable {
     case spaceAvailable
     /// A wall-clock correction could not be saved. After a restart, ages are computed from uncorrected timestamps.
     case clockCorrectionFailed(SystemError)
-    /// A snapshot is durable, and `superseded` earlier segments are being removed.
+    /// A snapshot has become durable. `superseded` is the number of earlier segments that are now being removed.
     case snapshotEnded(superseded: Int)
 }
 
@@ -81,7 +81,8 @@ public struct JournalStatus: Hashable, Sendable {
     public var outOfSpaceErrors: UInt64 = 0
     /// When the last sync completed. Nil before the first sync.
     public var lastSync: Instant?
-    /// The longest time from submitting a write and its sync until the data was durable. Zero before the first sync.
+    /// The longest time that a synced write took, from its submission until the data was durable. Zero before the first
+    /// sync.
     public var maxSyncTime: Duration = .zero
     /// The moving average of recent sync times.
     public var averageSyncTime: Duration = .zero

@@ -7,42 +7,54 @@ extension Connection {
 
     // MARK: Outbound requests
 
-    func request(_ frame: Frame, deadline: Instant, _ caller: RequestCaller) {
+    func sendRequest(_ frame: Frame, deadline: Instant, caller: RequestCaller) {
         let now = links.scheduler.now
-        guard let number = requests.add(caller, deadline: deadline, sentAt: isOpen ? now : nil) else {
-            return links.completeRequest(caller, .failure(.overloaded), from: self)
+        guard let requestNumber = requests.addRequest(from: caller, deadline: deadline, sentAt: isOpen ? now : nil)
+        else {
+            return links.completeRequest(of: caller, with: .failure(.overloaded), from: self)
         }
-        if isOpen { enqueue(.request, number: number, frame) } else { enqueueUntilOpen(number, frame) }
+        if isOpen {
+            enqueueFrame(kind: .request, requestNumber: requestNumber, frame)
+        } else {
+            enqueueUntilOpen(requestNumber: requestNumber, frame: frame)
+        }
         scheduleDeadlineCheck(by: deadline, now: now)
     }
 
-    func send(_ frame: Frame) { if isOpen { enqueue(.message, number: 0, frame) } else { enqueueUntilOpen(0, frame) } }
+    func sendMessage(_ frame: Frame) {
+        if isOpen {
+            enqueueFrame(kind: .message, requestNumber: 0, frame)
+        } else {
+            enqueueUntilOpen(requestNumber: 0, frame: frame)
+        }
+    }
 
-    private func enqueueUntilOpen(_ number: UInt32, _ frame: Frame) {
-        waiting.append((number, frame))
+    private func enqueueUntilOpen(requestNumber: UInt32, frame: Frame) {
+        waiting.append((requestNumber, frame))
         waitingBytes += frame.queuedBytes
     }
 
     /// Sends the frames that were queued before the link opened, except requests that have timed out.
     func sendFramesQueuedBeforeOpen() {
         let now = links.scheduler.now
-        for (number, frame) in waiting {
-            if number == 0 {
-                enqueue(.message, number: 0, frame)
-            } else if requests.markSent(number, at: now) {
-                enqueue(.request, number: number, frame)
+        for (requestNumber, frame) in waiting {
+            if requestNumber == 0 {
+                enqueueFrame(kind: .message, requestNumber: 0, frame)
+            } else if requests.markSentIfPending(requestNumber: requestNumber, at: now) {
+                enqueueFrame(kind: .request, requestNumber: requestNumber, frame)
             }
         }
         waiting = []
         waitingBytes = 0
-        flush()
+        flushOutgoingFrames()
     }
 
-    func handleResponse(_ envelope: Envelope) {
+    func completeRequest(withResponse envelope: Envelope) {
         if let entry = requests.takeRequest(number: envelope.number) {
             let remoteError = RemoteError(envelope.frame)
             links.completeRequest(
-                entry.caller, remoteError.map { .failure(.refused($0)) } ?? .success(envelope.frame), from: self)
+                of: entry.caller, with: remoteError.map { .failure(.refused($0)) } ?? .success(envelope.frame),
+                from: self)
         } else {
             links.linkCounters.lateResponses += 1
         }
@@ -53,16 +65,16 @@ extension Connection {
         deadlineTimer = nil
         waiting = []
         waitingBytes = 0
-        for entry in requests.removeAll() {
+        for entry in requests.takeAllRequests() {
             let error: PeerError = entry.sentAt == nil ? .unreachable(end) : .linkLost(end)
-            links.completeRequest(entry.caller, .failure(error), from: self)
+            links.completeRequest(of: entry.caller, with: .failure(error), from: self)
         }
     }
 
     // MARK: Deadlines
 
-    /// Ensures that deadlines are checked by `deadline`. All requests share one timer, which rarely fires because most
-    /// responses arrive in time.
+    /// Schedules a check for expired requests at `deadline`, unless an earlier check is already scheduled. All requests
+    /// share one timer, which rarely fires because most responses arrive in time.
     private func scheduleDeadlineCheck(by deadline: Instant, now: Instant) {
         let at = max(deadline, now + Self.deadlineResolution)
         if let deadlineTimer {
@@ -76,14 +88,14 @@ extension Connection {
         deadlineTimer = nil
         let now = links.scheduler.now
         for entry in requests.takeExpiredRequests(at: now) {
-            if let sentAt = entry.sentAt { silence.recordTimeout(sentAt: sentAt) }
-            links.completeRequest(entry.caller, .failure(.timedOut(sent: entry.sentAt != nil)), from: self)
+            if let sentAt = entry.sentAt { silence.recordRequestTimeout(sentAt: sentAt) }
+            links.completeRequest(of: entry.caller, with: .failure(.timedOut(sent: entry.sentAt != nil)), from: self)
         }
         guard !isEnded else { return }
         var next = requests.earliestDeadline
         if let since = silence.since {
             let end = since + links.tuning.silenceTimeout
-            guard now < end else { return close(.silent) }
+            guard now < end else { return close(reason: .silent) }
             next = min(next ?? end, end)
         }
         if let next { scheduleDeadlineCheck(by: next, now: now) }
@@ -93,9 +105,12 @@ extension Connection {
 
     /// Sends the response to an inbound request. A duplicate response, or a response to an expired request, is dropped.
     ///
-    /// - Parameter sequence: The value of `inboundRequests.lastSequence` when the request arrived.
-    func sendResponse(_ frame: Frame, number: UInt32, sequence: UInt64) {
-        guard isOpen, inboundRequests.removeRequest(number: number, sequence: sequence, at: links.scheduler.now) else {
+    /// - Parameter arrivalSequence: The value of `inboundRequests.lastSequence` when the request arrived.
+    func sendResponse(_ frame: Frame, requestNumber: UInt32, arrivalSequence: UInt64) {
+        guard isOpen,
+            inboundRequests.tryRemoveRequest(
+                number: requestNumber, arrivalSequence: arrivalSequence, at: links.scheduler.now)
+        else {
             return
         }
         var frame = frame
@@ -104,7 +119,7 @@ extension Connection {
                 "the response is \(frame.body.count) bytes, which exceeds the limit of \(Envelope.maxBodyBytes)"
             frame = RemoteError(reason, wasExecuted: true).frame
         }
-        enqueue(.response, number: number, frame)
-        if queuedBytes > links.tuning.queueBytes { close(.violation(.responsesNotRead)) }
+        enqueueFrame(kind: .response, requestNumber: requestNumber, frame)
+        if queuedBytes > links.tuning.queueBytes { close(reason: .violation(.responsesNotRead)) }
     }
 }

@@ -3,12 +3,12 @@ import ApusPrimitives
 
 /// Receives the lifecycle events and inbound frames of a connection.
 protocol ConnectionOwner: AnyObject {
-    /// Called when both sides have exchanged and accepted their hellos.
-    func connectionOpened(_ connection: Connection, version: UInt16)
-    /// Called for each request or message. Only accepted connections receive them.
-    func handleFrame(_ envelope: Envelope, on connection: Connection)
-    /// Called last and exactly once, even if the connection never opened.
-    func connectionEnded(_ connection: Connection, _ end: LinkEnd)
+    /// Called when both sides have exchanged and accepted their handshake (hello) frames.
+    func connectionDidOpen(_ connection: Connection, protocolVersion: UInt16)
+    /// Called for each request or one-way message. Only inbound connections receive these frames.
+    func didReceiveFrame(_ envelope: Envelope, on connection: Connection)
+    /// Called exactly once when the connection ends, even if it never opened. No other callback follows.
+    func connectionDidEnd(_ connection: Connection, reason: LinkEnd)
 }
 
 /// One end of a connection between two nodes. Its states are:
@@ -29,7 +29,8 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     }
     private enum State { case connecting, handshaking, open, ended }
 
-    /// The number of frames processed before yielding to the event loop. Reading pauses until processing resumes.
+    /// The number of frames dispatched before yielding to the event loop. Reading from the socket pauses until
+    /// dispatching resumes.
     private static let framesPerTurn = 64
 
     let number: UInt64
@@ -40,10 +41,10 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     private(set) var stream: (any ByteStream)?
     private var parser = FrameParser()
     private var timer: (any ScheduledAction)?
-    /// The parser's buffered bytes that are included in the total of `links`.
+    /// The bytes of incomplete frames that this connection has added to the node-wide total in `PeerLinks`.
     private var countedBytes = 0
 
-    /// The peer's hello, or nil until it has arrived.
+    /// The peer's handshake message, or nil until it has arrived.
     private(set) var peer: Hello?
     /// The peer's address, for logging.
     private(set) var remote: Address?
@@ -53,7 +54,8 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     private var isFlushDue = false
 
     var requests = RequestTable()
-    /// The requests and messages that wait for the link to open, in order. Messages have the number 0.
+    /// The requests and one-way messages queued until the connection opens, in order. `number` is the request number,
+    /// or 0 for a message.
     var waiting: [(number: UInt32, Frame)] = []
     var waitingBytes = 0
     var deadlineTimer: (timer: any ScheduledAction, at: Instant)?
@@ -79,8 +81,8 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     func dial(_ address: Address, on network: any StreamNetwork) {
         remote = address
         links.openSockets.recordOpened()
-        setTimer(links.tuning.connectTimeout) {
-            $0.close(.unreachable("connection timed out after \($0.links.tuning.connectTimeout)"))
+        replaceTimeout(after: links.tuning.connectTimeout) {
+            $0.close(reason: .unreachable("connection timed out after \($0.links.tuning.connectTimeout)"))
         }
         stream = network.connect(to: address, delegate: self)
     }
@@ -101,42 +103,43 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
 
     private func startHandshake() {
         state = .handshaking
-        setTimer(links.tuning.helloTimeout) { $0.close(.noHello) }
+        replaceTimeout(after: links.tuning.helloTimeout) { $0.close(reason: .noHello) }
         stream?.setReading(true)
     }
 
-    private func setTimer(_ delay: Duration, _ action: @escaping @Sendable (Connection) -> Void) {
+    private func replaceTimeout(after delay: Duration, _ action: @escaping @Sendable (Connection) -> Void) {
         timer?.cancel()
         timer = links.scheduler.schedule(after: delay) { [self] in action(self) }
     }
 
     func didFail(_ error: SystemError) {
-        markEnded(state == .connecting ? LinkEnd(connecting: error) : .lost)
+        transitionToEnded(reason: state == .connecting ? LinkEnd(connecting: error) : .lost)
         closeSocket()
-        links.deliveries.run()
+        links.deliveries.runPendingCallbacks()
     }
 
     func remoteDidFinish() {
-        markEnded(.lost)
+        transitionToEnded(reason: .lost)
         closeSocket()
-        links.deliveries.run()
+        links.deliveries.runPendingCallbacks()
     }
 
-    /// Closes the connection. An open link sends a goodbye first if this node chose to close it, rather than reacting
-    /// to a protocol error.
-    func close(_ end: LinkEnd) {
-        // A rejected peer must still receive this node's hello, from which it derives the reason.
-        let isRefused = if case .refused = end { true } else { false }
-        let sendsGoodbye = state == .open && (end == .closed || end == .silent || isRefused)
+    /// Closes the connection. If the connection is open and this node is closing it deliberately, a goodbye frame is
+    /// sent first. No goodbye is sent after a protocol error.
+    func close(reason: LinkEnd) {
+        // A rejected peer must still receive this node's handshake message, so that the peer can work out why it was
+        // rejected.
+        let isRefused = if case .refused = reason { true } else { false }
+        let sendsGoodbye = state == .open && (reason == .closed || reason == .silent || isRefused)
         let isConnected = state != .connecting
-        markEnded(end)
+        transitionToEnded(reason: reason)
         guard stream != nil else { return }
-        if sendsGoodbye { outgoing.write(.goodbye, number: 0, Frame(0, [])) }
+        if sendsGoodbye { outgoing.appendEncodedFrame(kind: .goodbye, requestNumber: 0, Frame(0, [])) }
         guard isConnected, sendsGoodbye || isRefused else { return closeSocket() }
-        flush()
+        flushOutgoingFrames()
         // The socket is closed when the peer closes its side or the timeout passes.
         stream?.finishWriting()
-        setTimer(links.tuning.goodbyeTimeout) { $0.closeSocket() }
+        replaceTimeout(after: links.tuning.goodbyeTimeout) { $0.closeSocket() }
     }
 
     private func closeSocket() {
@@ -148,25 +151,25 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         links.openSockets.recordClosed()
     }
 
-    /// Checks the peer's hello again after this node has learned its cluster ID, because the link may lead to another
-    /// cluster.
-    func revalidatePeer() {
+    /// Closes the connection if the peer's handshake is no longer acceptable. Called after this node has learned its
+    /// cluster ID, because the peer may belong to another cluster.
+    func closeIfPeerIsIncompatible() {
         guard isOpen, let peer,
-            case .failure(let rejection) = links.makeHello(expecting: peer.node).negotiate(with: peer)
+            case .failure(let rejection) = links.makeHello(expecting: peer.node).negotiateVersion(with: peer)
         else {
             return
         }
-        close(.refused(rejection))
+        close(reason: .refused(rejection))
     }
 
-    private func markEnded(_ end: LinkEnd) {
+    private func transitionToEnded(reason: LinkEnd) {
         guard state != .ended else { return }
         state = .ended
         timer?.cancel()
         timer = nil
-        countIncompleteFrameBytes()
-        failPendingRequests(reason: end)
-        owner?.connectionEnded(self, end)
+        reportIncompleteFrameBytes()
+        failPendingRequests(reason: reason)
+        owner?.connectionDidEnd(self, reason: reason)
         owner = nil
     }
 
@@ -174,12 +177,12 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
 
     func didReceive(_ bytes: UnsafeRawBufferPointer) {
         guard state != .ended else { return }
-        silence.recordReceipt(at: links.scheduler.now)
+        silence.recordBytesReceived(at: links.scheduler.now)
         parser.append(bytes)
-        processFrames()
+        dispatchBufferedFrames()
     }
 
-    private func countIncompleteFrameBytes() {
+    private func reportIncompleteFrameBytes() {
         guard isAccepted else { return }
         let held = isEnded ? 0 : parser.bufferedBytes
         guard held != countedBytes else { return }
@@ -191,52 +194,52 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     /// Whether this inbound connection has buffered part of a frame.
     var hasIncompleteFrame: Bool { countedBytes > 0 }
 
-    /// Sets the maximum frame size. It is reevaluated on each read, because an unknown node may have become a peer
-    /// since its hello.
-    private func setFrameLimit() {
+    /// Sets the maximum frame size, which is smaller for unknown nodes. Called on each read, because an unknown node
+    /// may have become a peer since the handshake.
+    private func refreshMaxFrameSize() {
         guard state == .open, parser.limit < Limits.frameBytes, let peer else { return }
         parser.limit = !isAccepted || links.isPeer(peer.node.name) ? Limits.frameBytes : Limits.unknownPeerFrameBytes
     }
 
-    private func processFrames() {
-        defer { countIncompleteFrameBytes() }
+    private func dispatchBufferedFrames() {
+        defer { reportIncompleteFrameBytes() }
         var budget = Self.framesPerTurn
-        setFrameLimit()
+        refreshMaxFrameSize()
         do throws(Violation) {
             while state != .ended, let envelope = try parser.nextFrame() {
                 try dispatchFrame(envelope)
-                links.deliveries.run()
+                links.deliveries.runPendingCallbacks()
                 budget -= 1
                 guard budget == 0 else { continue }
                 stream?.setReading(false)
                 return links.scheduler.execute { [self] in
                     guard state != .ended else { return }
                     stream?.setReading(true)
-                    processFrames()
+                    dispatchBufferedFrames()
                 }
             }
         } catch {
-            close(.violation(error))
-            links.deliveries.run()
+            close(reason: .violation(error))
+            links.deliveries.runPendingCallbacks()
         }
     }
 
     private func dispatchFrame(_ envelope: Envelope) throws(Violation) {
         switch (state, role, envelope.kind) {
-        case (.handshaking, _, .hello): try handleHello(envelope.frame.body)
-        case (.open, _, .goodbye): close(.goodbye)
-        case (.open, .dialled, .response): handleResponse(envelope)
+        case (.handshaking, _, .hello): try completeHandshake(withPeerHello: envelope.frame.body)
+        case (.open, _, .goodbye): close(reason: .goodbye)
+        case (.open, .dialled, .response): completeRequest(withResponse: envelope)
         case (.open, .accepted, .request):
             guard inboundRequests.tryAddRequest(number: envelope.number, at: links.scheduler.now) else {
                 throw .tooManyRequests
             }
-            owner?.handleFrame(envelope, on: self)
-        case (.open, .accepted, .message): owner?.handleFrame(envelope, on: self)
+            owner?.didReceiveFrame(envelope, on: self)
+        case (.open, .accepted, .message): owner?.didReceiveFrame(envelope, on: self)
         default: throw .unexpected(envelope.kind)
         }
     }
 
-    private func handleHello(_ body: [UInt8]) throws(Violation) {
+    private func completeHandshake(withPeerHello body: [UInt8]) throws(Violation) {
         let theirs: Hello
         do {
             theirs = try Hello(decoding: body)
@@ -248,42 +251,42 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         switch role {
         case .dialled(let expected): mine = links.makeHello(expecting: expected)
         case .accepted:
-            guard links.hasCapacity(for: theirs.node.name) else { return close(.overCapacity) }
+            guard links.canAcceptInboundLink(from: theirs.node.name) else { return close(reason: .overCapacity) }
             mine = links.makeHello(expecting: theirs.node)
             sendHello(mine)
         }
-        switch mine.negotiate(with: theirs) {
-        case .failure(let rejection): close(.refused(rejection))
+        switch mine.negotiateVersion(with: theirs) {
+        case .failure(let rejection): close(reason: .refused(rejection))
         case .success(let version):
             state = .open
             isEstablished = true
             timer?.cancel()
             timer = nil
-            setFrameLimit()
-            owner?.connectionOpened(self, version: version)
+            refreshMaxFrameSize()
+            owner?.connectionDidOpen(self, protocolVersion: version)
             sendFramesQueuedBeforeOpen()
         }
     }
 
     // MARK: Writing
 
-    /// The bytes that the kernel has not accepted yet.
+    /// The number of outgoing bytes that the kernel has not accepted yet.
     var queuedBytes: Int { waitingBytes + outgoing.count + (stream?.queuedBytes ?? 0) }
 
     private func sendHello(_ hello: Hello) {
-        outgoing.write(.hello, number: 0, Frame(0, hello.encoded()))
-        flush()
+        outgoing.appendEncodedFrame(kind: .hello, requestNumber: 0, Frame(0, hello.encoded()))
+        flushOutgoingFrames()
     }
 
     /// Queues a frame. All frames of one event loop turn are written together.
-    func enqueue(_ kind: FrameKind, number: UInt32, _ frame: Frame) {
-        outgoing.write(kind, number: number, frame)
+    func enqueueFrame(kind: FrameKind, requestNumber: UInt32, _ frame: Frame) {
+        outgoing.appendEncodedFrame(kind: kind, requestNumber: requestNumber, frame)
         guard !isFlushDue else { return }
         isFlushDue = true
-        links.flushLater(self)
+        links.scheduleFlush(of: self)
     }
 
-    func flush() {
+    func flushOutgoingFrames() {
         isFlushDue = false
         guard !outgoing.isEmpty else { return }
         let bytes = outgoing

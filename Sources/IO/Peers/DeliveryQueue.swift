@@ -1,8 +1,10 @@
 import ApusEventLoop
 
-/// Defers callbacks to the transport's delegate and to callers, so that a callback never runs inside their own call.
+/// Defers delegate callbacks and completion handlers, so that they never run while their receiver is still inside a
+/// call to the transport.
 ///
-/// Callbacks run in order, at the end of the current connection event (`run`) or after the event loop's other jobs.
+/// Callbacks run in order, either at the end of the current connection event (`runPendingCallbacks`) or after the event
+/// loop's other jobs.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class DeliveryQueue: @unchecked Sendable {
@@ -19,11 +21,11 @@ final class DeliveryQueue: @unchecked Sendable {
     func enqueue(_ delivery: @escaping Delivery) {
         pending.append(delivery)
         guard pending.count == 1, !isRunning else { return }
-        scheduler.execute { [self] in run() }
+        scheduler.execute { [self] in runPendingCallbacks() }
     }
 
     /// Runs the queued callbacks. Must be the last action of an event handler.
-    func run() {
+    func runPendingCallbacks() {
         guard !isRunning, !pending.isEmpty else { return }
         isRunning = true
         while !pending.isEmpty {

@@ -2,14 +2,14 @@ import ApusPrimitives
 
 /// The role of a frame in the link protocol.
 public enum FrameKind: UInt8, Hashable, Sendable, CaseIterable {
-    /// The first frame in both directions.
+    /// The handshake frame, which each side sends first.
     case hello = 1
     /// The sender is closing the link deliberately and has not crashed.
     case goodbye = 2
-    /// Sent by the dialer, which expects a response with the same number.
+    /// A request from the side that opened the connection. The response carries the same request number.
     case request = 3
     case response = 4
-    /// Sent by the dialer, which expects no response.
+    /// A one-way message from the side that opened the connection.
     case message = 5
 }
 
@@ -37,13 +37,13 @@ extension Frame {
 }
 
 extension [UInt8] {
-    mutating func write(_ kind: FrameKind, number: UInt32, _ frame: Frame) {
+    mutating func appendEncodedFrame(kind: FrameKind, requestNumber: UInt32, _ frame: Frame) {
         let length = UInt32(Envelope.headerBytes + frame.body.count)
         appendBigEndian(length)
         append(kind.rawValue)
         append(UInt8(truncatingIfNeeded: frame.tag >> 8))
         append(UInt8(truncatingIfNeeded: frame.tag))
-        appendBigEndian(number)
+        appendBigEndian(requestNumber)
         append(contentsOf: frame.body)
     }
 
@@ -55,11 +55,11 @@ extension [UInt8] {
 /// Splits a byte stream into frames. The input is untrusted, so a length is validated before any memory is reserved,
 /// and a frame uses memory only as its bytes arrive.
 struct FrameParser {
-    /// The buffer capacity that is kept when the buffer is empty. A larger buffer is freed, because large frames can be
-    /// hours apart.
+    /// The largest capacity that the buffer keeps once it is empty. A larger buffer is freed, because the next large
+    /// frame may not arrive for hours.
     private static let retainedCapacity = 64 << 10
 
-    /// The maximum frame length. It stays small until the peer has identified itself.
+    /// The maximum frame length in bytes. The limit is small until the peer has identified itself.
     var limit = Limits.helloBytes
     private var buffer: [UInt8] = []
     /// The offset of the first unparsed byte in `buffer`.
@@ -79,7 +79,7 @@ struct FrameParser {
     /// Returns the next complete frame, or nil if more bytes are needed. After an error, the stream is unusable.
     mutating func nextFrame() throws(Violation) -> Envelope? {
         guard bufferedBytes >= Envelope.lengthBytes else { return nil }
-        let length = integer(at: start)
+        let length = bigEndianUInt32(at: start)
         guard length >= Envelope.headerBytes, length <= limit else { throw .frameLength(length) }
         guard bufferedBytes > Envelope.lengthBytes else { return nil }
         let code = buffer[start + Envelope.lengthBytes]
@@ -87,7 +87,7 @@ struct FrameParser {
         let end = start + Envelope.lengthBytes + Int(length)
         guard buffer.count >= end else { return nil }
         let tag = UInt16(buffer[start + 5]) << 8 | UInt16(buffer[start + 6])
-        let number = integer(at: start + 7)
+        let number = bigEndianUInt32(at: start + 7)
         let body = Array(buffer[start + Envelope.overheadBytes..<end])
         start = end
         if start == buffer.count {
@@ -97,7 +97,7 @@ struct FrameParser {
         return Envelope(kind: kind, number: number, frame: Frame(tag, body))
     }
 
-    private func integer(at index: Int) -> UInt32 {
-        buffer.withUnsafeBytes { UInt32(bigEndian: $0.loadUnaligned(fromByteOffset: index, as: UInt32.self)) }
+    private func bigEndianUInt32(at offset: Int) -> UInt32 {
+        buffer.withUnsafeBytes { UInt32(bigEndian: $0.loadUnaligned(fromByteOffset: offset, as: UInt32.self)) }
     }
 }

@@ -45,7 +45,7 @@ struct Hello: Hashable, Sendable {
     /// The sender's cluster ID, or nil until it has joined a cluster.
     var cluster: ClusterID?
     var node: NodeID
-    /// The intended receiver, or nil if the dialer knows only an address.
+    /// The intended receiver, or nil if the connecting node knows only an address.
     var expected: NodeID?
 
     func encoded() -> [UInt8] {
@@ -81,16 +81,16 @@ struct Hello: Hashable, Sendable {
         expected = try reader.readOptional { reader throws(WireError) in try reader.readNodeID() }
     }
 
-    /// Returns the protocol version to use with the sender of `theirs`, or the reason to reject that node.
-    func negotiate(with theirs: Hello) -> Result<UInt16, HandshakeRejection> {
-        guard theirs.clusterName == clusterName else { return .failure(.clusterName(theirs.clusterName)) }
-        if let cluster, let other = theirs.cluster, other != cluster { return .failure(.cluster(other)) }
-        guard let version = versions.highestCommonVersion(with: theirs.versions) else {
-            return .failure(.versions(theirs: theirs.versions))
+    /// Returns the protocol version to use with the sender of `peerHello`, or the reason to reject that node.
+    func negotiateVersion(with peerHello: Hello) -> Result<UInt16, HandshakeRejection> {
+        guard peerHello.clusterName == clusterName else { return .failure(.clusterName(peerHello.clusterName)) }
+        if let cluster, let other = peerHello.cluster, other != cluster { return .failure(.cluster(other)) }
+        guard let version = versions.highestCommonVersion(with: peerHello.versions) else {
+            return .failure(.versions(theirs: peerHello.versions))
         }
-        guard theirs.node != node else { return .failure(.itself) }
-        if let expected, expected != theirs.node { return .failure(.wrongNode(actual: theirs.node)) }
-        if let intended = theirs.expected, intended != node { return .failure(.wrongNode(actual: node)) }
+        guard peerHello.node != node else { return .failure(.itself) }
+        if let expected, expected != peerHello.node { return .failure(.wrongNode(actual: peerHello.node)) }
+        if let intended = peerHello.expected, intended != node { return .failure(.wrongNode(actual: node)) }
         return .success(version)
     }
 }

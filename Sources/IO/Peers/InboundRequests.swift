@@ -5,7 +5,7 @@ import ApusPrimitives
 /// Request numbers wrap around after 2^32 requests, so each request also gets a sequence number that never repeats. Some
 /// requests never get a response, so entries expire once no caller can still be waiting.
 struct InboundRequests {
-    /// The sequence number for each request number.
+    /// Maps the wire number of each pending request to its unique sequence number.
     private var pending = Table<UInt32, UInt64>(
         "link_requests", limit: Limits.requestsInFlight, age: Limits.requestTimeout, whenFull: .reject)
     /// The sequence number of the most recent request.
@@ -18,8 +18,8 @@ struct InboundRequests {
     }
 
     /// Removes a request. Returns false if the request has expired or already has a response.
-    mutating func removeRequest(number: UInt32, sequence: UInt64, at now: Instant) -> Bool {
-        guard pending.value(of: number, at: now) == sequence else { return false }
+    mutating func tryRemoveRequest(number: UInt32, arrivalSequence: UInt64, at now: Instant) -> Bool {
+        guard pending.value(of: number, at: now) == arrivalSequence else { return false }
         pending.remove(number)
         return true
     }

@@ -1,12 +1,12 @@
 /// Counts of link events since the transport started, for metrics.
 public struct LinkCounters: Hashable, Sendable {
-    /// Inbound links that were established.
+    /// The number of inbound links that were established.
     public internal(set) var accepted = 0
-    /// Hellos that were rejected.
+    /// The number of handshakes that were rejected.
     public internal(set) var rejected = 0
     /// Connections that were closed because the other side broke the protocol.
     public internal(set) var violations = 0
-    /// Connections that ended before a hello arrived.
+    /// The number of connections that ended before the peer's handshake message arrived.
     public internal(set) var withoutHello = 0
     /// Connections that were closed because a connection limit was reached.
     public internal(set) var overCapacity = 0

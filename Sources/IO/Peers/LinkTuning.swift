@@ -4,14 +4,15 @@ import ApusPrimitives
 public struct LinkTuning: Sendable {
     /// The time allowed for establishing a connection.
     public var connectTimeout: Duration = .seconds(1)
-    /// The time allowed between establishing a connection and receiving the peer's hello.
+    /// The time allowed between establishing a connection and receiving the peer's handshake message.
     public var helloTimeout: Duration = .seconds(2)
-    /// How long a link with overdue responses may receive nothing before it is redialed, because it may be half-open.
+    /// How long a link with overdue responses may receive no data before it is assumed to be half-open and is
+    /// reconnected.
     public var silenceTimeout: Duration = .seconds(3)
-    /// How long after a lost link a closed port proves that the peer's process has exited. Later, the address may
-    /// belong to another host.
+    /// The period after a lost link in which a refused connection proves that the peer's process has exited. After this
+    /// period, the address may belong to another host.
     public var exitProofWindow: Duration = .seconds(1)
-    /// How long a closing link may take to send its goodbye and any remaining data.
+    /// How long a closing link may take to send its goodbye frame and any remaining data.
     public var goodbyeTimeout: Duration = .milliseconds(500)
     /// The maximum bytes queued for one peer in one direction.
     public var queueBytes = Limits.linkQueueBytes

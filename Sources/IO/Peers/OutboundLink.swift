@@ -40,40 +40,41 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     var connection: Connection? { if case .connected(let connection) = state { connection } else { nil } }
     var queuedBytes: Int { connection?.queuedBytes ?? 0 }
 
-    func request(_ frame: Frame, deadline: Instant, _ completion: @escaping PeerCompletion) {
+    func sendRequest(_ frame: Frame, deadline: Instant, _ completion: @escaping PeerCompletion) {
         switch state {
-        case .connected(let connection): connection.request(frame, deadline: deadline, .peer(completion))
+        case .connected(let connection): connection.sendRequest(frame, deadline: deadline, caller: .peer(completion))
         case .waiting(let reason, _): links.deliveries.enqueue { _ in completion(.failure(.unreachable(reason))) }
         case .ended: links.deliveries.enqueue { _ in completion(.failure(.unreachable(.closed))) }
         }
     }
 
-    /// Queues a message, and returns false if it certainly will not arrive.
-    func send(_ frame: Frame) -> Bool {
+    /// Queues a one-way message. Returns false if there is no connection, in which case the message is dropped.
+    func trySendMessage(_ frame: Frame) -> Bool {
         guard case .connected(let connection) = state else { return false }
-        connection.send(frame)
+        connection.sendMessage(frame)
         return true
     }
 
     private func dial() {
         let connection = links.makeConnection(.dialled(expecting: peer.id), owner: self)
         state = .connected(connection)
-        links.dial(connection, peer.address)
+        links.dial(connection, to: peer.address)
     }
 
-    /// Closes the connection so that it is redialed, and the peer receives this node's new identity.
-    func reconnect() { connection?.close(.closed) }
+    /// Closes the connection, which triggers a reconnect whose handshake gives the peer this node's new identity.
+    func reconnect() { connection?.close(reason: .closed) }
 
-    /// Checks the peer again after this node has learned its cluster ID.
-    func revalidatePeer() { connection?.revalidatePeer() }
+    /// Closes the connection if the peer's handshake is no longer acceptable. Called after this node has learned its
+    /// cluster ID.
+    func closeIfPeerIsIncompatible() { connection?.closeIfPeerIsIncompatible() }
 
     func close() {
         let last = state
         state = .ended
         switch last {
         case .connected(let connection):
-            connection.close(.closed)
-            if openedAt != nil { links.deliveries.enqueue { [peer] in $0?.linkDown(peer.id, .closed) } }
+            connection.close(reason: .closed)
+            if openedAt != nil { links.deliveries.enqueue { [peer] in $0?.linkDidClose(to: peer.id, reason: .closed) } }
             openedAt = nil
         case .waiting(_, let timer): timer.cancel()
         case .ended: break
@@ -82,26 +83,26 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
 
     // MARK: ConnectionOwner
 
-    func connectionOpened(_ connection: Connection, version: UInt16) {
+    func connectionDidOpen(_ connection: Connection, protocolVersion: UInt16) {
         openedAt = links.scheduler.now
         exitProofDeadline = nil
         reportedFailure = nil
-        links.deliveries.enqueue { [peer] in $0?.linkUp(peer.id, version: version) }
+        links.deliveries.enqueue { [peer] in $0?.linkDidOpen(to: peer.id, protocolVersion: protocolVersion) }
     }
 
     /// Never called, because `Connection` treats a request on a dialed connection as a protocol violation.
-    func handleFrame(_ envelope: Envelope, on connection: Connection) {}
+    func didReceiveFrame(_ envelope: Envelope, on connection: Connection) {}
 
-    func connectionEnded(_ connection: Connection, _ end: LinkEnd) {
+    func connectionDidEnd(_ connection: Connection, reason end: LinkEnd) {
         guard case .connected(let current) = state, current === connection else { return }
         let now = links.scheduler.now
         let wasOpen = openedAt != nil
         if let openedAt {
             redial.recordLinkEnd(after: now - openedAt)
             self.openedAt = nil
-            links.deliveries.enqueue { [peer] in $0?.linkDown(peer.id, end) }
+            links.deliveries.enqueue { [peer] in $0?.linkDidClose(to: peer.id, reason: end) }
         }
-        detectDialFailureOrPeerExit(end, wasOpen: wasOpen, now: now)
+        reportDialFailureOrPeerExit(after: end, wasOpen: wasOpen, now: now)
         // Never redial synchronously, because the old connection is still shutting down.
         let timer = links.scheduler.schedule(after: redial.nextDelay()) { [self] in
             guard case .waiting = state else { return }
@@ -110,7 +111,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         state = .waiting(end, timer)
     }
 
-    private func detectDialFailureOrPeerExit(_ end: LinkEnd, wasOpen: Bool, now: Instant) {
+    private func reportDialFailureOrPeerExit(after end: LinkEnd, wasOpen: Bool, now: Instant) {
         if wasOpen {
             exitProofDeadline = end == .lost ? now + links.tuning.exitProofWindow : nil
             return

@@ -4,9 +4,9 @@ public import ApusPrimitives
 public enum PeerError: Error, Hashable, Sendable {
     /// The node is not in the list that was last passed to `setPeers`.
     case unknownPeer
-    /// There is no link, because the last dial failed or did not succeed in time.
+    /// There is no link to the peer, because the last connection attempt failed or timed out.
     case unreachable(LinkEnd)
-    /// Too many bytes or requests are already in flight to this peer. Retry later or at another node.
+    /// Too many bytes or requests are already in flight to this peer. Retry later, or use another node.
     case overloaded
     /// The body exceeds the maximum frame size.
     case tooLarge(bytes: Int)
@@ -21,7 +21,8 @@ public enum PeerError: Error, Hashable, Sendable {
     /// The listening address could not be bound.
     case cannotListen(Address, String)
 
-    /// Whether the peer may have executed the request. If not, the request can be sent elsewhere without running twice.
+    /// Whether the peer may have executed the request. If false, the request can be sent to another node without the
+    /// risk of running twice.
     public var mayHaveArrived: Bool {
         switch self {
         case .timedOut(let sent): sent
@@ -37,9 +38,9 @@ public enum LinkEnd: Hashable, Sendable {
     /// This node closed the link, because the peer was removed, this node's identity changed, or the transport shut
     /// down.
     case closed
-    /// The peer closed the link with a goodbye.
+    /// The peer closed the link deliberately, with a goodbye frame.
     case goodbye
-    /// The peer or a middlebox closed the link without a goodbye.
+    /// The peer, or a network device in between, closed the link without a goodbye frame.
     case lost
     /// No data arrived for longer than `LinkTuning.silenceTimeout` while responses were overdue.
     case silent
@@ -47,9 +48,9 @@ public enum LinkEnd: Hashable, Sendable {
     case connectionRefused
     /// The connection failed with the given system error.
     case unreachable(String)
-    /// No hello arrived within `LinkTuning.helloTimeout`.
+    /// The peer's handshake message did not arrive within `LinkTuning.helloTimeout`.
     case noHello
-    /// One side rejected the other's hello.
+    /// One side rejected the other side's handshake message.
     case refused(HandshakeRejection)
     /// The peer violated the protocol.
     case violation(Violation)
@@ -57,15 +58,16 @@ public enum LinkEnd: Hashable, Sendable {
     case overCapacity
 }
 
-/// The reason why a hello was rejected. Both sides apply the same rules, so each derives the reason itself.
+/// The reason why a handshake was rejected. The reason is not transmitted: both sides apply the same rules and reach
+/// the same result.
 public enum HandshakeRejection: Error, Hashable, Sendable {
     /// The nodes have no protocol version in common. Upgrade the older node, one minor version at a time.
     case versions(theirs: VersionRange)
     /// The peer has a different cluster name. Either a setting differs, or the address belongs to another cluster.
     case clusterName(String)
-    /// The peer belongs to a separately bootstrapped cluster with the same name.
+    /// The peer belongs to another cluster that has the same name but a different cluster ID.
     case cluster(ClusterID)
-    /// The node at the address is not the intended node. If the name matches, the generation differs.
+    /// The node at the address is not the intended node. Either its name or its process generation differs.
     case wrongNode(actual: NodeID)
     /// The address leads back to this node.
     case itself
@@ -84,13 +86,14 @@ public enum Violation: Error, Hashable, Sendable {
     case tooManyRequests
     /// The peer sends requests faster than it reads the responses.
     case responsesNotRead
-    /// Incomplete frames exceeded their memory limit, and this connection had been idle the longest.
+    /// Incomplete inbound frames exceeded the node's memory limit. Among the connections with an incomplete frame, this
+    /// one had been idle the longest.
     case unfinishedFrame
 }
 
 /// A link event that is reported for logging and counters.
 public enum PeerEvent: Hashable, Sendable {
-    /// A dial failed. Reported only when the reason changes, not for each attempt.
+    /// A connection attempt failed. Repeated failures with the same reason are reported only once.
     case dialFailed(Peer, LinkEnd)
     /// A peer established an inbound link.
     case accepted(NodeID)

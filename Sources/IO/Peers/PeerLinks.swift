@@ -41,7 +41,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private let network: any StreamNetwork
     private let address: Address
     private var random: SeededGenerator
-    /// This node's identity, as every link announces it. `expected` is always nil here.
+    /// The template for this node's handshake messages. Its `expected` field is nil, and `makeHello` sets it per
+    /// connection.
     private var identity: Hello
 
     private var phase = Phase.notStarted
@@ -50,7 +51,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private var desiredNames: Set<NodeName> = []  // Bound: one entry per member.
     private var outbound: [NodeID: OutboundLink] = [:]  // Bound: one entry per member.
     /// Inbound connections and temporary single-request connections, by connection number.
-    private var otherConnections: [UInt64: Connection] = [:]  // Bound: `LinkTuning.inboundLinks` and `temporaryLinks`.
+    private var otherConnections: [UInt64: Connection] = [:]  // Bound: at most `LinkTuning.inboundLinks` plus `temporaryLinks`.
     private var acceptedCount = 0
     /// Bytes buffered for incomplete frames on inbound connections.
     private var incompleteFrameBytes = 0
@@ -80,11 +81,13 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     // MARK: Lifecycle
 
     public func start(delegate: any PeerDelegate) async throws(PeerError) -> Address {
-        let result = await onLoop { links in Result { () throws(PeerError) in try links.listen(delegate) } }
+        let result = await runOnEventLoop { links in
+            Result { () throws(PeerError) in try links.startListening(delegate: delegate) }
+        }
         return try result.get()
     }
 
-    private func listen(_ delegate: any PeerDelegate) throws(PeerError) -> Address {
+    private func startListening(delegate: any PeerDelegate) throws(PeerError) -> Address {
         guard phase == .notStarted else {
             throw .cannotListen(address, "the listener was already started or shut down")
         }
@@ -114,14 +117,14 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         }
     }
 
-    /// Closes the listener. This comes last, so that a peer that finds the port closed has already received the
-    /// goodbye.
-    private func finishShutdown(_ done: @escaping @Sendable () -> Void) {
+    /// Closes the listener. This is the last step of shutdown, so that a peer that finds the port closed has already
+    /// received the goodbye frame and does not assume a crash.
+    private func finishShutdown(_ completion: @escaping @Sendable () -> Void) {
         listener?.close()
         listener = nil
         scheduler.execute { [self] in
             deliveries.delegate = nil
-            done()
+            completion()
         }
     }
 
@@ -132,10 +135,10 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         desiredPeers = []
         for id in outbound.keys.sorted() { outbound[id]?.close() }
         outbound = [:]
-        for number in otherConnections.keys.sorted() { otherConnections[number]?.close(.closed) }
+        for number in otherConnections.keys.sorted() { otherConnections[number]?.close(reason: .closed) }
     }
 
-    private func onLoop<Value: Sendable>(_ body: @escaping @Sendable (PeerLinks) -> Value) async -> Value {
+    private func runOnEventLoop<Value: Sendable>(_ body: @escaping @Sendable (PeerLinks) -> Value) async -> Value {
         await withCheckedContinuation { continuation in
             scheduler.execute { continuation.resume(returning: body(self)) }
         }
@@ -150,9 +153,13 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         identity.cluster = cluster
         dialDesiredPeers()
         // Links stay open if the node has only learned its cluster ID, because its identity is unchanged.
-        for id in outbound.keys.sorted() { isRenamed ? outbound[id]?.reconnect() : outbound[id]?.revalidatePeer() }
+        for id in outbound.keys.sorted() {
+            isRenamed ? outbound[id]?.reconnect() : outbound[id]?.closeIfPeerIsIncompatible()
+        }
         for number in otherConnections.keys.sorted() {
-            isRenamed ? otherConnections[number]?.close(.closed) : otherConnections[number]?.revalidatePeer()
+            isRenamed
+                ? otherConnections[number]?.close(reason: .closed)
+                : otherConnections[number]?.closeIfPeerIsIncompatible()
         }
     }
 
@@ -175,30 +182,34 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     }
 
     public func request(
-        _ frame: Frame, to peer: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion
+        _ frame: Frame, to peer: NodeID, within timeout: Duration, _ completion: @escaping PeerCompletion
     ) {
-        func fail(_ error: PeerError) { deliveries.enqueue { _ in completion(.failure(error)) } }
-        guard frame.body.count <= Envelope.maxBodyBytes else { return fail(.tooLarge(bytes: frame.body.count)) }
-        guard phase == .running else { return fail(.shutDown) }
-        guard let link = outbound[peer] else {
-            return fail(desiredPeers.contains { $0.id == peer } ? .unreachable(.closed) : .unknownPeer)
+        func failRequest(with error: PeerError) { deliveries.enqueue { _ in completion(.failure(error)) } }
+        guard frame.body.count <= Envelope.maxBodyBytes else {
+            return failRequest(with: .tooLarge(bytes: frame.body.count))
         }
-        guard link.queuedBytes + frame.queuedBytes <= tuning.queueBytes else { return fail(.overloaded) }
-        link.request(frame, deadline: deadline(after: limit), completion)
+        guard phase == .running else { return failRequest(with: .shutDown) }
+        guard let link = outbound[peer] else {
+            return failRequest(with: desiredPeers.contains { $0.id == peer } ? .unreachable(.closed) : .unknownPeer)
+        }
+        guard link.queuedBytes + frame.queuedBytes <= tuning.queueBytes else { return failRequest(with: .overloaded) }
+        link.sendRequest(frame, deadline: deadline(after: timeout), completion)
     }
 
     public func request(
-        _ frame: Frame, at address: Address, within limit: Duration,
+        _ frame: Frame, at address: Address, within timeout: Duration,
         _ completion: @escaping @Sendable (Result<IdentifiedResponse, PeerError>) -> Void
     ) {
-        func fail(_ error: PeerError) { deliveries.enqueue { _ in completion(.failure(error)) } }
-        guard frame.body.count <= Envelope.maxBodyBytes else { return fail(.tooLarge(bytes: frame.body.count)) }
-        guard phase == .running else { return fail(.shutDown) }
-        guard temporaryCount < tuning.temporaryLinks else { return fail(.overloaded) }
+        func failRequest(with error: PeerError) { deliveries.enqueue { _ in completion(.failure(error)) } }
+        guard frame.body.count <= Envelope.maxBodyBytes else {
+            return failRequest(with: .tooLarge(bytes: frame.body.count))
+        }
+        guard phase == .running else { return failRequest(with: .shutDown) }
+        guard temporaryCount < tuning.temporaryLinks else { return failRequest(with: .overloaded) }
         temporaryCount += 1
         let connection = makeConnection(.dialled(expecting: nil), owner: self)
         otherConnections[connection.number] = connection
-        connection.request(frame, deadline: deadline(after: limit), .address(completion))
+        connection.sendRequest(frame, deadline: deadline(after: timeout), caller: .address(completion))
         connection.dial(address, on: network)
     }
 
@@ -207,18 +218,18 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         guard phase == .running, frame.body.count <= Envelope.maxBodyBytes, let link = outbound[peer],
             link.queuedBytes + frame.queuedBytes <= tuning.queueBytes
         else { return false }
-        return link.send(frame)
+        return link.trySendMessage(frame)
     }
 
     public func queuedBytes(to peer: NodeID) -> Int { outbound[peer]?.queuedBytes ?? 0 }
 
-    private func deadline(after limit: Duration) -> Instant {
-        scheduler.now + min(max(limit, .zero), Limits.requestTimeout)
+    private func deadline(after timeout: Duration) -> Instant {
+        scheduler.now + min(max(timeout, .zero), Limits.requestTimeout)
     }
 
     /// Returns the link counters, which are all zero unless the transport is running.
     public func counters() async -> LinkCounters {
-        await onLoop { links in links.phase == .running ? links.linkCounters : LinkCounters() }
+        await runOnEventLoop { links in links.phase == .running ? links.linkCounters : LinkCounters() }
     }
 
     // MARK: Connections
@@ -226,12 +237,14 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     /// The number of outbound links plus all other connections.
     public var count: Int { outbound.count + otherConnections.count }
 
-    /// Closes up to `count` matching connections with a goodbye, so that no peer mistakes it for a crash. Outbound
-    /// links are redialed.
+    /// Closes up to `count` matching connections. Each peer gets a goodbye frame, so that it does not assume that this
+    /// node crashed. Outbound links reconnect.
     public func closeConnections(atMost count: Int = .max, where isUnwanted: (any ByteStream) -> Bool) {
         let all = outbound.values.compactMap(\.connection) + otherConnections.values
         let unwanted = all.filter { !$0.isEnded && $0.stream.map(isUnwanted) == true }
-        for connection in unwanted.sorted(by: { $0.number < $1.number }).prefix(count) { connection.close(.closed) }
+        for connection in unwanted.sorted(by: { $0.number < $1.number }).prefix(count) {
+            connection.close(reason: .closed)
+        }
     }
 
     func makeConnection(_ role: Connection.Role, owner: any ConnectionOwner) -> Connection {
@@ -239,7 +252,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         return Connection(number: lastNumber, role: role, owner: owner, links: self)
     }
 
-    func dial(_ connection: Connection, _ address: Address) { connection.dial(address, on: network) }
+    func dial(_ connection: Connection, to address: Address) { connection.dial(address, on: network) }
 
     /// Accepts an inbound connection, and enforces the connection limit.
     private func accept(_ stream: any ByteStream, from remote: Address?) {
@@ -249,70 +262,72 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         otherConnections[connection.number] = connection
         connection.adoptStream(stream, from: remote)
         guard acceptedCount > tuning.inboundLinks else { return }
-        // Real nodes send a hello immediately, so evict the oldest connection that has not, which may be the new one.
+        // Cluster nodes start the handshake immediately, so evict the oldest connection that has not completed its
+        // handshake. This may be the new connection.
         let silent = otherConnections.values.filter { $0.isHandshaking && $0.isAccepted }.min { $0.number < $1.number }
-        (silent ?? connection).close(.overCapacity)
+        (silent ?? connection).close(reason: .overCapacity)
     }
 
     // MARK: Limits for unknown nodes
 
-    /// Returns whether this node also maintains a link to a process with that name. The generation is ignored, because
-    /// a peer may have just restarted.
+    /// Returns whether `name` is among the peers that were passed to `setPeers`. The process generation is ignored,
+    /// because a peer may have just restarted.
     func isPeer(_ name: NodeName) -> Bool { desiredNames.contains(name) }
 
-    /// Returns whether to admit an inbound link. Peers are always admitted, and other nodes up to
-    /// `LinkTuning.foreignLinks`.
-    func hasCapacity(for name: NodeName) -> Bool {
+    /// Returns whether an inbound link from the named node can be accepted. Known peers are always accepted. Links from
+    /// other nodes are limited to `LinkTuning.foreignLinks`.
+    func canAcceptInboundLink(from name: NodeName) -> Bool {
         isPeer(name)
             || otherConnections.values.count { $0.isOpen && $0.isAccepted && !isPeer($0) } < tuning.foreignLinks
     }
 
     private func isPeer(_ connection: Connection) -> Bool { connection.peer.map { isPeer($0.node.name) } ?? false }
 
-    /// Updates the bytes buffered for incomplete frames. Real peers complete their frames quickly, so above the limit,
-    /// the connection that has been idle the longest is closed.
+    /// Adds `change` to the total bytes buffered for incomplete frames. If the total exceeds its limit, closes the
+    /// connection whose incomplete frame has been idle the longest, because healthy peers complete their frames
+    /// quickly.
     func adjustIncompleteFrameBytes(by change: Int) {
         incompleteFrameBytes += change
         guard change > 0, incompleteFrameBytes > tuning.incompleteFrameBytes else { return }
         let stalled = otherConnections.values.filter(\.hasIncompleteFrame).min {
             ($0.silence.receivedAt ?? .zero, $0.number) < ($1.silence.receivedAt ?? .zero, $1.number)
         }
-        stalled?.close(.violation(.unfinishedFrame))
+        stalled?.close(reason: .violation(.unfinishedFrame))
     }
 
-    func completeRequest(_ caller: RequestCaller, _ result: Result<Frame, PeerError>, from connection: Connection) {
+    func completeRequest(of caller: RequestCaller, with result: Result<Frame, PeerError>, from connection: Connection) {
         switch caller {
         case .peer(let completion): deliveries.enqueue { _ in completion(result) }
         case .address(let completion):
             let response = result.flatMap { frame -> Result<IdentifiedResponse, PeerError> in
-                // A node that has responded has always sent a hello.
+                // A response always follows the handshake, so the peer's identity is known here.
                 guard let peer = connection.peer else { return .failure(.unreachable(.noHello)) }
                 return .success(IdentifiedResponse(peer: peer.node, cluster: peer.cluster, frame: frame))
             }
             deliveries.enqueue { _ in completion(response) }
-            connection.close(.closed)
+            connection.close(reason: .closed)
         }
     }
 
     // MARK: ConnectionOwner, for inbound and temporary connections
 
-    func connectionOpened(_ connection: Connection, version: UInt16) {
+    func connectionDidOpen(_ connection: Connection, protocolVersion: UInt16) {
         guard case .accepted = connection.role, let peer = connection.peer else { return }
         linkCounters.accepted += 1
         deliveries.enqueue { $0?.handlePeerEvent(.accepted(peer.node)) }
     }
 
-    func handleFrame(_ envelope: Envelope, on connection: Connection) {
+    func didReceiveFrame(_ envelope: Envelope, on connection: Connection) {
         guard let peer = connection.peer?.node else { return }
         if envelope.kind == .message { return deliveries.enqueue { $0?.received(message: envelope.frame, from: peer) } }
         let (number, sequence) = (envelope.number, connection.inboundRequests.lastSequence)
         let reply: PeerReply = { [weak self, connection = connection.number] frame in
-            self?.otherConnections[connection]?.sendResponse(frame, number: number, sequence: sequence)
+            self?.otherConnections[connection]?.sendResponse(frame, requestNumber: number, arrivalSequence: sequence)
         }
         deliveries.enqueue { $0?.received(request: envelope.frame, from: peer, reply: reply) }
     }
 
-    func connectionEnded(_ connection: Connection, _ end: LinkEnd) {
+    func connectionDidEnd(_ connection: Connection, reason end: LinkEnd) {
         otherConnections[connection.number] = nil
         guard case .accepted = connection.role else {
             temporaryCount -= 1
@@ -330,7 +345,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     // MARK: Flushing and delivery
 
-    func flushLater(_ connection: Connection) {
+    func scheduleFlush(of connection: Connection) {
         flushes.append(connection)
         guard flushes.count == 1 else { return }
         scheduler.execute(in: .send) { [self] in flush() }
@@ -339,7 +354,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     public func flush() {
         let due = flushes
         flushes = []
-        for connection in due { connection.flush() }
+        for connection in due { connection.flushOutgoingFrames() }
     }
 }
 

@@ -15,8 +15,8 @@ public struct Peer: Hashable, Sendable {
 /// returned.
 public typealias PeerCompletion = @Sendable (Result<Frame, PeerError>) -> Void
 
-/// Sends the response to one request, on the event loop. Only the first call has an effect. Without a call, the request
-/// times out.
+/// Sends the response to one request. Must be called on the event loop. Only the first call has an effect. If the
+/// closure is never called, the request times out.
 public typealias PeerReply = @Sendable (Frame) -> Void
 
 /// The response to a request that was sent to an address, with the identity of the responding node.
@@ -38,18 +38,19 @@ public struct IdentifiedResponse: Hashable, Sendable {
 /// order, but responses may arrive in any order. Frames are queued while a link is being dialed. Between two dials they
 /// fail immediately, so that a caller learns of a dead peer before its timeout.
 public protocol PeerTransport: AnyObject, Sendable {
-    /// Starts listening and calling `delegate`, which is retained until `shutdown` returns. Call this only once. Peers
-    /// and the identity may be set earlier, but requests fail until then.
+    /// Starts listening and delivering events to `delegate`, which is retained until `shutdown` returns. Call this
+    /// method only once. `setPeers` and `setIdentity` may be called earlier, but requests fail until the transport has
+    /// started.
     ///
     /// - Returns: The listening address, with the assigned port if port 0 was requested.
     func start(delegate: any PeerDelegate) async throws(PeerError) -> Address
 
-    /// Sends a goodbye on every link and stops. Requests in flight fail. Must be called even if `start` failed or was
-    /// never called, and the event loop must run until it returns.
+    /// Closes every link gracefully and stops the transport. Requests in flight fail. Call this method even if `start`
+    /// failed or was never called, and keep the event loop running until it returns.
     func shutdown() async
 
-    /// Sets this node's identity. A new node ID closes every link with a goodbye and redials it. A new cluster ID
-    /// closes only the links that lead to another cluster.
+    /// Sets this node's identity. If the node ID changes, every link is closed gracefully and reconnected. If only the
+    /// cluster ID changes, only the links to nodes of another cluster are closed.
     func setIdentity(_ node: NodeID, cluster: ClusterID?)
 
     /// Maintains links to exactly these peers, ignoring this node itself. Idempotent. The link to a removed peer is
@@ -57,12 +58,12 @@ public protocol PeerTransport: AnyObject, Sendable {
     func setPeers(_ peers: [Peer])
 
     /// Sends a request to `peer`, which must have been passed to `setPeers`.
-    func request(_ frame: Frame, to peer: NodeID, within limit: Duration, _ completion: @escaping PeerCompletion)
+    func request(_ frame: Frame, to peer: NodeID, within timeout: Duration, _ completion: @escaping PeerCompletion)
 
     /// Sends a request to the process at `address`, over a temporary connection that closes after the response. Used to
     /// join through seeds, to fetch a view, and whenever the peer's generation is unknown or irrelevant.
     func request(
-        _ frame: Frame, at address: Address, within limit: Duration,
+        _ frame: Frame, at address: Address, within timeout: Duration,
         _ completion: @escaping @Sendable (Result<IdentifiedResponse, PeerError>) -> Void)
 
     /// Sends a one-way message to `peer`, on a best-effort basis.
@@ -72,8 +73,8 @@ public protocol PeerTransport: AnyObject, Sendable {
     @discardableResult
     func send(_ frame: Frame, to peer: NodeID) -> Bool
 
-    /// Writes this turn's frames to the kernel now instead of at the end of the turn, so that they are delivered even
-    /// if this process crashes right afterward.
+    /// Writes all queued frames to the kernel now instead of at the end of the event loop turn, so that they are
+    /// delivered even if this process crashes right afterward.
     func flush()
 
     /// Returns the bytes of requests and messages for `peer` that the kernel has not accepted yet.
@@ -86,15 +87,16 @@ public protocol PeerDelegate: AnyObject, Sendable {
     func received(message: Frame, from peer: NodeID)
 
     /// Called when the link to `peer` opens, with the negotiated protocol version.
-    func linkUp(_ peer: NodeID, version: UInt16)
+    func linkDidOpen(to peer: NodeID, protocolVersion: UInt16)
 
     /// Called when an established link has ended and its requests have failed. The link is redialed if it is still
     /// needed.
-    func linkDown(_ peer: NodeID, _ reason: LinkEnd)
+    func linkDidClose(to peer: NodeID, reason: LinkEnd)
 
-    /// Called when the peer's process has exited: it closed an established link without a goodbye, and its port was
-    /// closed right afterward. Follows `linkDown`, within milliseconds of a `kill -9`. A middlebox can fake both signs
-    /// for one observer, so a second member must confirm the exit if there is one (rule R3).
+    /// Called when the peer's process appears to have exited: the peer closed an established link without a goodbye
+    /// frame, and its port refused a connection right afterward. The call follows `linkDidClose`, within milliseconds
+    /// of a `kill -9`. A network device between two nodes can cause the same signs, so a second member, if there is
+    /// one, must confirm the exit (rule R3).
     func peerProcessExited(_ peer: NodeID)
 
     /// Called with events to log. Unknown nodes can trigger some events on every connection, so rate-limit the log.

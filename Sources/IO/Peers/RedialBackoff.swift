@@ -1,10 +1,10 @@
 import ApusPrimitives
 
-/// The delays between dials: 0, 1 ms and 4 ms, then 20 ms doubling up to 1 s, with jitter.
+/// The delays between connection attempts: 0, 1 ms and 4 ms, then 20 ms doubling up to 1 s, with jitter.
 ///
-/// The quick redials serve to prove an exit, because a dying process may still accept a connection and reset it a
-/// moment later. The sequence restarts only after a link has been stable, so that a peer that accepts and drops
-/// connections cannot cause a busy loop.
+/// The first attempts are quick, to detect promptly that the peer's process has exited. Several are needed, because a
+/// dying process may still accept a connection and reset it a moment later. The sequence restarts only after a link has
+/// been stable, so that a peer that accepts and drops connections cannot cause a busy loop.
 struct RedialBackoff {
     static let quickDelays: [Duration] = [.zero, .milliseconds(1), .milliseconds(4)]
     static let initialDelay: Duration = .milliseconds(20)

@@ -5,9 +5,10 @@ public import ApusPrimitives
 /// Apus 1.1 does not know this type, and treats it as a malformed response to any request: none of its decoders accepts
 /// a body that starts with so many 0xFF bytes.
 public struct RemoteError: Hashable, Sendable {
-    /// The causes that callers handle differently.
+    /// The error causes that callers need to distinguish.
     public enum Code: Sendable {
-        /// The receiver does not consider the sender a cluster member, because one of them has an old view.
+        /// The receiver does not consider the sender a cluster member, because one of the two nodes has an outdated
+        /// membership view.
         case notMember
         case other
     }
@@ -29,11 +30,11 @@ public struct RemoteError: Hashable, Sendable {
     /// The cause of the error. It is derived from `reason`, because the wire format has no field for it.
     public var code: Code { reason.contains(Self.notMemberPhrase) ? .notMember : .other }
 
-    /// Never reword this phrase. Nodes of every release match it to distinguish a membership race from a replica that
-    /// cannot read their entries.
+    /// The text that identifies a `notMember` error. Never reword it: nodes of every release match this text to
+    /// distinguish an outdated membership view from a replica that cannot decode their log entries.
     private static let notMemberPhrase = "answers this to members of its cluster only"
 
-    /// A tag that no message uses.
+    /// The frame tag of an error response. No regular message type uses this tag.
     private static let tag: UInt16 = 0
     private static let marker = [UInt8](repeating: 0xFF, count: 32)
 

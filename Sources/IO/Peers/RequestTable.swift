@@ -8,8 +8,9 @@ enum RequestCaller {
 
 /// The outbound requests of one connection that have no response yet.
 ///
-/// A request leaves the table exactly once: when its response arrives (`takeRequest`), at its deadline (`takeExpiredRequests`), or when the
-/// connection ends (`removeAll`). The code that removes a request must call its completion handler.
+/// A request leaves the table exactly once: when its response arrives (`takeRequest`), at its deadline
+/// (`takeExpiredRequests`), or when the connection ends (`takeAllRequests`). The code that removes a request must call
+/// the request's completion handler.
 struct RequestTable {
     struct Entry {
         let number: UInt32
@@ -19,15 +20,16 @@ struct RequestTable {
         var sentAt: Instant?
     }
 
-    private var entries: [UInt32: Entry] = [:]  // Bound: `Limits.requestsInFlight`.
+    private var entries: [UInt32: Entry] = [:]  // Bound: at most `Limits.requestsInFlight` entries.
     private var lastNumber: UInt32 = 0
-    /// A lower bound on the deadlines of all entries. It may belong to a request that has already completed.
+    /// A time that is no later than any pending request's deadline. The value may be the deadline of a request that has
+    /// already completed. Nil means that no request is pending.
     private(set) var earliestDeadline: Instant?
 
     var count: Int { entries.count }
 
     /// Adds a request and returns its number, or nil if too many requests are in flight.
-    mutating func add(_ caller: RequestCaller, deadline: Instant, sentAt: Instant?) -> UInt32? {
+    mutating func addRequest(from caller: RequestCaller, deadline: Instant, sentAt: Instant?) -> UInt32? {
         guard entries.count < Limits.requestsInFlight else { return nil }
         repeat { lastNumber &+= 1 } while lastNumber == 0 || entries[lastNumber] != nil
         entries[lastNumber] = Entry(number: lastNumber, caller: caller, deadline: deadline, sentAt: sentAt)
@@ -36,7 +38,7 @@ struct RequestTable {
     }
 
     /// Records when a request was sent. Returns false if the request is no longer pending.
-    mutating func markSent(_ number: UInt32, at now: Instant) -> Bool {
+    mutating func markSentIfPending(requestNumber number: UInt32, at now: Instant) -> Bool {
         guard entries[number] != nil else { return false }
         entries[number]?.sentAt = now
         return true
@@ -60,7 +62,7 @@ struct RequestTable {
         return due.sorted { ($0.deadline, $0.number) < ($1.deadline, $1.number) }
     }
 
-    mutating func removeAll() -> [Entry] {
+    mutating func takeAllRequests() -> [Entry] {
         defer {
             entries = [:]
             earliestDeadline = nil

@@ -9,13 +9,13 @@ struct SilenceDetector {
     private(set) var since: Instant?
     private(set) var receivedAt: Instant?
 
-    mutating func recordReceipt(at now: Instant) {
+    mutating func recordBytesReceived(at now: Instant) {
         since = nil
         receivedAt = now
     }
 
     /// Records the timeout of a request that was sent at `sentAt`.
-    mutating func recordTimeout(sentAt: Instant) {
+    mutating func recordRequestTimeout(sentAt: Instant) {
         if let receivedAt, receivedAt >= sentAt { return }
         since = min(since ?? sentAt, sentAt)
     }

@@ -34,11 +34,12 @@ struct MemberEntry: Codable {
         try container.encode(http, forKey: .http)
     }
 
-    /// Decodes an entry. Returns nil if it is malformed or belongs to a member other than `name`.
-    static func decode(_ bytes: [UInt8], name: NodeName) -> RegisteredMember? {
+    /// Decodes a member's entry. Returns nil if the entry is malformed or its name is not `expectedName`.
+    static func decode(_ bytes: [UInt8], expectedName: NodeName) -> RegisteredMember? {
         guard bytes.count <= Limits.registryMemberBytes else { return nil }
-        // Dropped: the entry is counted as malformed.
-        guard let entry = try? JSONDecoder().decode(MemberEntry.self, from: Data(bytes)), entry.name == name.rawValue,
+        // Dropped: the decoding error, because the caller counts a nil result as a malformed entry.
+        guard let entry = try? JSONDecoder().decode(MemberEntry.self, from: Data(bytes)),
+            entry.name == expectedName.rawValue,
             let gossip = Address(entry.gossip), let peer = Address(entry.peer), let http = Address(entry.http)
         else { return nil }
         var cluster: ClusterID?
@@ -47,7 +48,7 @@ struct MemberEntry: Codable {
             cluster = id
         }
         return RegisteredMember(
-            cluster: cluster, name: name, generation: Generation(entry.generation), gossip: gossip, peer: peer,
+            cluster: cluster, name: expectedName, generation: Generation(entry.generation), gossip: gossip, peer: peer,
             http: http)
     }
 }

@@ -38,12 +38,12 @@ final class MemberReader: @unchecked Sendable {
         client.send(["SMEMBERS", .text(index)]) { [self] result in
             switch result {
             case .failure(let error): completion(.failure(error))
-            case .success(let reply): handleMemberNames(reply)
+            case .success(let reply): startReadingMembers(listedIn: reply)
             }
         }
     }
 
-    private func handleMemberNames(_ reply: RedisValue) {
+    private func startReadingMembers(listedIn reply: RedisValue) {
         if case .error(let text) = reply { return completion(.failure(.refused("Redis rejected SMEMBERS: \(text)"))) }
         guard case .array(let parts) = reply else {
             return completion(.failure(.malformed("unexpected Redis reply to SMEMBERS: \(reply.kind)")))
@@ -60,11 +60,11 @@ final class MemberReader: @unchecked Sendable {
             }
         }
         names.sort()
-        readPage(at: 0)
+        readMemberPage(startingAt: 0)
     }
 
-    /// Removes the expired names from the index, and completes the listing. Removing a live member's name is harmless,
-    /// because it soon registers again.
+    /// Removes the names of expired members from the index, and completes the listing. If a live member's name is
+    /// removed by a race, the member adds it back when it next renews its registration.
     private func pruneExpiredNamesAndFinish() {
         guard !expiredNames.isEmpty else { return completion(.success(listing)) }
         client.send(["SREM", .text(index)] + expiredNames.map { .text($0.rawValue) }) { [self] result in
@@ -77,7 +77,7 @@ final class MemberReader: @unchecked Sendable {
         }
     }
 
-    private func readPage(at start: Int) {
+    private func readMemberPage(startingAt start: Int) {
         guard start < names.count else { return pruneExpiredNamesAndFinish() }
         let page = names[start..<min(start + Self.pageSize, names.count)]
         client.send(["MGET"] + page.map { .text(prefix + $0.rawValue) }) { [self] result in
@@ -90,16 +90,16 @@ final class MemberReader: @unchecked Sendable {
                 guard case .array(let values) = reply, values.count == page.count else {
                     return completion(.failure(.malformed("unexpected Redis reply to MGET: \(reply.kind)")))
                 }
-                for (name, value) in zip(page, values) { addEntry(value, of: name) }
-                readPage(at: start + Self.pageSize)
+                for (name, value) in zip(page, values) { addMemberToListing(from: value, named: name) }
+                readMemberPage(startingAt: start + Self.pageSize)
             }
         }
     }
 
-    private func addEntry(_ value: RedisValue, of name: NodeName) {
+    private func addMemberToListing(from value: RedisValue, named name: NodeName) {
         switch value {
         case .bytes(let bytes):
-            guard let member = MemberEntry.decode(bytes, name: name) else { return listing.malformed += 1 }
+            guard let member = MemberEntry.decode(bytes, expectedName: name) else { return listing.malformed += 1 }
             if let cluster, let theirs = member.cluster, theirs != cluster { return listing.foreign += 1 }
             listing.members.append(member)
         // The entry has expired, or the key holds another data type, which MGET also returns as nil.

@@ -1,16 +1,16 @@
 import ApusPrimitives
 
 extension RedisClient {
-    /// Returns a warning if Redis evicts keys or is nearly out of memory.
+    /// Returns a warning if Redis evicts keys or is nearly out of memory, and nil otherwise.
     ///
-    /// - Parameter memory: The reply to `INFO memory`. Some hosting providers deny this command.
-    static func memoryWarning(about memory: RedisValue?, at address: Address) -> String? {
+    /// - Parameter memoryInfoReply: The reply to `INFO memory`. Some hosting providers deny this command.
+    static func memoryWarning(from memoryInfoReply: RedisValue?, server address: Address) -> String? {
         func numericField(named name: String) -> UInt64? {
-            infoField(named: name, in: memory).flatMap { UInt64(String(decoding: $0, as: UTF8.self)) }
+            infoField(named: name, in: memoryInfoReply).flatMap { UInt64(String(decoding: $0, as: UTF8.self)) }
         }
         let maxMemory = numericField(named: "maxmemory") ?? 0
         // Eviction can drop results and the tiebreaker keys of a two-voter cluster.
-        if maxMemory > 0, let policy = infoField(named: "maxmemory_policy", in: memory),
+        if maxMemory > 0, let policy = infoField(named: "maxmemory_policy", in: memoryInfoReply),
             policy != Array("noeviction".utf8)
         {
             return "Redis at \(address) evicts keys when its memory is full (maxmemory-policy "

@@ -56,7 +56,7 @@ final class RedisClient: @unchecked Sendable {
 
     private var dataLoss = DataLossDetector()
     private var digests: [RedisScript: [UInt8]] = [:]  // Bound: one entry per script.
-    /// See `Registry.warning`.
+    /// A warning for operators about Redis's memory usage or eviction policy. Nil if no problem is known.
     private(set) var warning: String?
     private var memoryDue = Instant.zero
     private var topology: RedisTopology
@@ -97,13 +97,13 @@ final class RedisClient: @unchecked Sendable {
     func stop() {
         let link = link
         if case .stopped = state { return }
-        if case .idle = state {} else { loop.removeShutdownHook(shutdownHook) }
+        if case .idle = state {} else { loop.removeShutdownHook(id: shutdownHook) }
         state = .stopped
         attempt += 1
         timer?.cancel()
         timer = nil
         observer = { _ in }
-        link?.close(.stopped)
+        link?.close(reason: .stopped)
     }
 
     /// Sends a command. Fails without sending if the client is disconnected or overloaded.
@@ -123,7 +123,7 @@ final class RedisClient: @unchecked Sendable {
         }
     }
 
-    /// Runs a script, by its digest if Redis has cached it.
+    /// Runs a Lua script. Sends only the script's digest if Redis has cached the script, and the full source otherwise.
     func run(
         _ script: RedisScript, keys: [String], arguments: [RedisPart],
         _ completion: @escaping RegistryCompletion<RedisValue>
@@ -196,16 +196,18 @@ final class RedisClient: @unchecked Sendable {
     }
 
     private func connect(to server: Address) {
-        // A shard that is addressed by IP usually presents the certificate of the whole cluster.
+        // If a shard is addressed by IP, verify its certificate against the configured host name, because shards
+        // usually share the certificate of the whole Redis Cluster.
         let name = Self.isIPAddress(server.host) && !Self.isIPAddress(url.host) ? url.host : server.host
         loop.resolveHost(server.host) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             switch result {
-            // If a host has several addresses, each cycle tries the next one.
+            // If a host name resolves to several addresses, each pass over the known servers uses the next address.
             case .success(let hosts):
                 dial(
                     Address(
-                        host: hosts[topology.completedCycles(afterFailures: failures) % hosts.count], port: server.port),
+                        host: hosts[topology.completedPassesOverServers(afterFailures: failures) % hosts.count],
+                        port: server.port),
                     serverName: name
                 )
             case .failure(let error): backOff(after: .unavailable(error.description))
@@ -256,23 +258,23 @@ final class RedisClient: @unchecked Sendable {
         if url.database != 0 { commands.append(["SELECT", .text(String(url.database))]) }
         commands.append(["INFO", "server"])
         commands.append(["INFO", "memory"])
-        commands.append(RedisSharding.crossSlotProbeCommand(prefix: plainPrefix))
+        commands.append(RedisSharding.crossSlotProbeCommand(keyPrefix: plainPrefix))
         for script in RedisScript.allCases { commands.append(["SCRIPT", "LOAD", .text(script.source)]) }
         sendPipeline(commands, on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
-            handleHandshakeReplies(result, on: link)
+            completeHandshake(withReplies: result, on: link)
         }
     }
 
-    private func handleHandshakeReplies(_ result: Result<[RedisValue], RegistryError>, on link: RedisLink) {
-        guard case .success(let values) = result else { return }  // Dropped: a broken link reports itself.
+    private func completeHandshake(withReplies result: Result<[RedisValue], RegistryError>, on link: RedisLink) {
+        guard case .success(let values) = result else { return }  // Dropped: the link error, which `onClose` reports.
         var remaining = values[...]
         if url.password != nil, let reply = remaining.popFirst(), !reply.isOK {
-            return link.close(.refused("Redis at \(link.address) rejected the password with \(reply.kind)"))
+            return link.close(reason: .refused("Redis at \(link.address) rejected the password with \(reply.kind)"))
         }
         if url.database != 0, let reply = remaining.popFirst(), !reply.isOK {
             return link.close(
-                .refused(
+                reason: .refused(
                     "cannot select database \(url.database) in Redis at \(link.address): it replied with \(reply.kind)"
                 ))
         }
@@ -285,30 +287,30 @@ final class RedisClient: @unchecked Sendable {
         default:
             let reply = serverInfo?.kind ?? "nothing"
             return link.close(
-                .refused("Redis at \(link.address) sent an unexpected reply to INFO: \(reply)"))
+                reason: .refused("Redis at \(link.address) sent an unexpected reply to INFO: \(reply)"))
         }
         let mode =
             Self.infoField(named: "redis_mode", in: serverInfo) ?? Self.infoField(named: "server_mode", in: serverInfo)
         guard mode != Array("sentinel".utf8) else {
             return link.close(
-                .refused(
+                reason: .refused(
                     """
                     \(link.address) is a Redis Sentinel, which is not supported; set --redis to the address of \
                     the primary
                     """))
         }
-        warning = Self.memoryWarning(about: remaining.popFirst(), at: link.address)
-        let isSharded = RedisSharding.needsHashTags(probeReply: remaining.popFirst(), mode: mode)
-        guard topology.recordHandshake(isSharded: isSharded, afterFailures: failures) else {
-            return link.close(.refused("Redis at \(link.address) is no longer part of the Redis Cluster"))
+        warning = Self.memoryWarning(from: remaining.popFirst(), server: link.address)
+        let isSharded = RedisSharding.needsHashTags(probeReply: remaining.popFirst(), serverMode: mode)
+        guard topology.tryAcceptServer(isSharded: isSharded, afterFailures: failures) else {
+            return link.close(reason: .refused("Redis at \(link.address) is no longer part of the Redis Cluster"))
         }
         digests = [:]
         for (script, reply) in zip(RedisScript.allCases, remaining) {
-            // Without a digest, the script's source is sent each time, and any error surfaces then.
+            // If Redis could not load a script, later calls send the script's source and report the error.
             if case .bytes(let digest) = reply, digest.count == 40 { digests[script] = digest }
         }
         let isOtherRun = dataLoss.detectRestart(runID: runID)
-        ensureSentinelKey(on: link) { [weak self, attempt] isFresh in
+        detectDataLossUsingSentinelKey(on: link) { [weak self, attempt] isFresh in
             guard let self, attempt == self.attempt else { return }
             state = .open(link)
             failures = 0
@@ -323,7 +325,7 @@ final class RedisClient: @unchecked Sendable {
         guard topology.isSharded else { return }
         sendPipeline([["CLUSTER", "SLOTS"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
-            topology.recordServers(RedisSharding.servers(in: values.first, from: link.address))
+            topology.recordServers(RedisSharding.serverAddresses(inClusterSlotsReply: values.first, from: link.address))
         }
     }
 
@@ -338,15 +340,16 @@ final class RedisClient: @unchecked Sendable {
         return nil
     }
 
-    /// Ensures that the sentinel key exists, and calls `completion` with whether Redis had lost it. `completion` is not
-    /// called if the link breaks.
-    private func ensureSentinelKey(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
+    /// Creates the sentinel key, a random marker value, if it is missing. Calls `completion` with true if the key was
+    /// missing or had changed, which means that Redis is new or has lost its data. `completion` is not called if the
+    /// link breaks.
+    private func detectDataLossUsingSentinelKey(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
         let value = String(random.next() | 1 << 63, radix: 16)
         let key = RedisPart.text(prefix + "sentinel")
         sendPipeline([["SET", key, .text(value), "NX"], ["GET", key]], on: link) { [weak self] result in
             guard let self, case .success(let values) = result else { return }
             if case .bytes(let present) = values[1], present.count == value.utf8.count {
-                let hasChanged = dataLoss.detectSentinelChange(present)
+                let hasChanged = dataLoss.detectSentinelChange(newValue: present)
                 completion(values[0].isOK || hasChanged)
             } else if case .error(let text) = values[1], !text.hasPrefix("WRONGTYPE") {
                 if case .handshaking = state, !hasFollowedRedirect,
@@ -355,20 +358,21 @@ final class RedisClient: @unchecked Sendable {
                     hasFollowedRedirect = true
                     // Ignore any further callbacks from the link to the first shard.
                     attempt += 1
-                    link.close(.stopped)
+                    link.close(reason: .stopped)
                     state = .resolving
                     return connect(to: shard)
                 }
-                link.close(.refused("Redis at \(link.address) is rejecting commands: \(text)"))
+                link.close(reason: .refused("Redis at \(link.address) is rejecting commands: \(text)"))
             } else {
-                // The key holds foreign data, so other keys may have been lost as well.
+                // The sentinel key holds a value that Apus did not write, so overwrite it and assume that other keys
+                // were lost.
                 sendPipeline([["SET", key, .text(value)]], on: link) { [weak self] result in
                     guard let self, case .success(let values) = result else { return }
                     guard values[0].isOK else {
                         return link.close(
-                            .refused("Redis at \(link.address) rejected a test write with \(values[0].kind)"))
+                            reason: .refused("Redis at \(link.address) rejected a test write with \(values[0].kind)"))
                     }
-                    dataLoss.detectSentinelChange(Array(value.utf8))
+                    dataLoss.detectSentinelChange(newValue: Array(value.utf8))
                     completion(true)
                 }
             }
@@ -384,17 +388,17 @@ final class RedisClient: @unchecked Sendable {
     private func scheduleHealthCheck() {
         timer = loop.schedule(after: settings.timeout / 8) { [weak self] in
             guard let self else { return }
-            checkHealth()
+            runPeriodicHealthCheck()
             if case .stopped = state { return }
             scheduleHealthCheck()
         }
     }
 
-    private func checkHealth() {
-        link?.checkTimeout()
+    private func runPeriodicHealthCheck() {
+        link?.closeIfTimedOut()
         guard case .open(let link) = state, loop.now >= probeDue else { return }
         probeDue = loop.now + settings.probeInterval
-        ensureSentinelKey(on: link) { [weak self, attempt] isFresh in
+        detectDataLossUsingSentinelKey(on: link) { [weak self, attempt] isFresh in
             guard let self, attempt == self.attempt, isFresh else { return }
             observer(.emptied)
         }
@@ -403,7 +407,7 @@ final class RedisClient: @unchecked Sendable {
         refreshKnownServers(on: link)
         sendPipeline([["INFO", "memory"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
-            warning = Self.memoryWarning(about: values.first, at: link.address)
+            warning = Self.memoryWarning(from: values.first, server: link.address)
         }
     }
 }

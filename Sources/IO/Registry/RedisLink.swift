@@ -35,7 +35,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     }
 
     let address: Address
-    /// The total size of the commands that wait for their replies.
+    /// The total size in bytes of the commands that have no reply yet.
     private(set) var waitingBytes = 0
     var waitingCalls: Int { calls.count - completedCount }
 
@@ -47,14 +47,15 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     private var state: State
     private var stream: (any ByteStream)?
     private let reader = redisReaderCreate()
-    /// The encoded commands to write at the end of this turn.
+    /// The encoded commands to write at the end of this event loop turn.
     private var outgoing: [UInt8] = []
-    /// The calls in command order. The first `completedCount` elements are nil.
+    /// The calls in the order in which their commands were sent. The first `completedCount` elements are nil, because
+    /// those calls have completed.
     private var calls: [Call?] = []
     private var completedCount = 0
     private var hasReceivedReply = false
-    /// The error text, if an error is the only reply so far. Redis rejects a client by sending the reason and closing
-    /// the connection.
+    /// The error text if the only reply so far is an error, otherwise nil. The text explains a subsequent disconnect,
+    /// because Redis rejects a client by sending an error and closing the connection.
     private var soleErrorReply: String?
 
     /// Starts connecting. `onOpen` runs once the connection is established. `onClose` runs once when the link closes,
@@ -72,10 +73,10 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         self.onClose = onClose
         state = .connecting(since: loop.now)
         guard let reader else {
-            close(.unavailable("cannot connect to Redis at \(address): out of memory"))
+            close(reason: .unavailable("cannot connect to Redis at \(address): out of memory"))
             return
         }
-        ReplyBounds.install(in: reader)
+        ReplyBounds.installArrayLimits(in: reader)
         stream = network.connect(to: address, delegate: self)
     }
 
@@ -94,18 +95,20 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         loop.execute(in: .send) { [self] in stream?.write(exchange(&outgoing, with: [])) }
     }
 
-    /// Closes the link if connecting or the oldest call has timed out.
-    func checkTimeout() {
+    /// Closes the link if the connection attempt or the oldest pending call has timed out.
+    func closeIfTimedOut() {
         guard overdueAction != nil else { return }
         // Check again after a delay. If this process was paused, the replies may be waiting in the socket.
         _ = loop.schedule(after: Self.recheckDelay) { [self] in
-            if let overdueAction { close(.timedOut("Redis at \(address) did not \(overdueAction) within \(timeout)")) }
+            if let overdueAction {
+                close(reason: .timedOut("Redis at \(address) did not \(overdueAction) within \(timeout)"))
+            }
         }
     }
 
-    /// Closes the link and fails all pending calls with `reason`. After a timeout, calls that are not yet overdue fail
-    /// as disconnected instead.
-    func close(_ reason: RegistryError) {
+    /// Closes the link and fails all pending calls with `reason`. If `reason` is a timeout, calls whose own deadline
+    /// has not passed fail with `disconnected` instead.
+    func close(reason: RegistryError) {
         if case .closed = state { return }
         state = .closed
         stream?.close()
@@ -145,11 +148,11 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    private func handleConnectionLoss(_ reason: String) {
+    private func closeAfterConnectionLoss(reason: String) {
         if let soleErrorReply {
-            return close(.refused("Redis at \(address) rejected the connection: \(soleErrorReply)"))
+            return close(reason: .refused("Redis at \(address) rejected the connection: \(soleErrorReply)"))
         }
-        close(.disconnected("lost the connection to Redis at \(address): \(reason)"))
+        close(reason: .disconnected("lost the connection to Redis at \(address): \(reason)"))
     }
 
     // MARK: - ByteStreamDelegate
@@ -167,17 +170,17 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         redisReaderFeed(reader, bytes.baseAddress?.assumingMemoryBound(to: CChar.self), bytes.count)
         dispatchReplies()
         guard reader.pointee.len - reader.pointee.pos > Limits.registryReplyBytes else { return }
-        close(.malformed("Redis at \(address) sent a reply larger than \(Limits.registryReplyBytes) bytes"))
+        close(reason: .malformed("Redis at \(address) sent a reply larger than \(Limits.registryReplyBytes) bytes"))
     }
 
-    func remoteDidFinish() { handleConnectionLoss("closed by the server") }
+    func remoteDidFinish() { closeAfterConnectionLoss(reason: "closed by the server") }
 
     func didDrain() {}
 
     func didFail(_ error: SystemError) {
-        guard error.code != ESHUTDOWN else { return close(.stopped) }
-        guard case .connecting = state else { return handleConnectionLoss(error.description) }
-        close(.unavailable("cannot reach Redis: \(error)"))
+        guard error.code != ESHUTDOWN else { return close(reason: .stopped) }
+        guard case .connecting = state else { return closeAfterConnectionLoss(reason: error.description) }
+        close(reason: .unavailable("cannot reach Redis: \(error)"))
     }
 
     /// Completes the calls whose replies have fully arrived.
@@ -185,29 +188,30 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         while case .open = state {
             var pointer: UnsafeMutableRawPointer?
             guard redisReaderGetReply(reader, &pointer) == REDIS_OK else {
-                return close(.malformed("Redis at \(address) sent an invalid reply: \(readerProblem)"))
+                return close(reason: .malformed("Redis at \(address) sent an invalid reply: \(readerProblem)"))
             }
             guard let pointer else { return }
             let value = RedisValue(pointer.assumingMemoryBound(to: redisReply.self).pointee)
             freeReplyObject(pointer)
-            guard let value, let call = takeNextCall() else {
-                return close(.malformed("Redis at \(address) sent a reply without a pending command"))
+            guard let value, let call = takeOldestPendingCall() else {
+                return close(reason: .malformed("Redis at \(address) sent a reply without a pending command"))
             }
             soleErrorReply = if case .error(let text) = value, !hasReceivedReply { text } else { nil }
             hasReceivedReply = true
             call.completion(.success(value))
             // Redis closes the connection after this error.
             if case .error(let text) = value, text.contains("max number of clients") {
-                return close(.refused("Redis at \(address) has reached its client limit: \(text)"))
+                return close(reason: .refused("Redis at \(address) has reached its client limit: \(text)"))
             }
-            // The server has become a replica. The next address may be the new primary.
+            // The server has become a read-only replica. Close the link, because the next connection attempt may reach
+            // the new primary.
             if case .error(let text) = value, text.contains("READONLY") {
-                return close(.refused("Redis at \(address) is a read-only replica: \(text)"))
+                return close(reason: .refused("Redis at \(address) is a read-only replica: \(text)"))
             }
         }
     }
 
-    private func takeNextCall() -> Call? {
+    private func takeOldestPendingCall() -> Call? {
         guard completedCount < calls.count, let call = calls[completedCount] else { return nil }
         calls[completedCount] = nil
         completedCount += 1
@@ -232,14 +236,14 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
 
 /// Makes hiredis reject an array that is too long or too deeply nested before it allocates memory for it.
 private enum ReplyBounds {
-    static func install(in reader: UnsafeMutablePointer<redisReader>) {
+    static func installArrayLimits(in reader: UnsafeMutablePointer<redisReader>) {
         guard let functions else { return }
         reader.pointee.fn = functions
     }
 
     /// Returns the nesting level of the value that is being parsed, which is 1 for the reply itself.
-    private static func depth(of task: UnsafePointer<redisReadTask>?) -> Int {
-        task.map { 1 + depth(of: $0.pointee.parent) } ?? 0
+    private static func nestingDepth(of task: UnsafePointer<redisReadTask>?) -> Int {
+        task.map { 1 + nestingDepth(of: $0.pointee.parent) } ?? 0
     }
 
     /// The default object functions of hiredis, which are accessible only through a reader.
@@ -249,13 +253,14 @@ private enum ReplyBounds {
         return reader.pointee.fn.pointee
     }()
 
-    /// The bounded object functions. They are never modified or freed, so readers can share them.
+    /// The hiredis reply constructors with array limits added. The table is never modified or freed, so all readers can
+    /// share it.
     private nonisolated(unsafe) static let functions: UnsafeMutablePointer<redisReplyObjectFunctions>? = {
         guard var bounded = standard else { return nil }
         bounded.createArray = { task, count in
             // `count` is an `int` in hiredis 0.14 and a `size_t` in 1.x, where a huge value is negative in Swift.
             guard (0...Limits.registryReplyElements).contains(Int(count)) else { return nil }
-            guard ReplyBounds.depth(of: task) <= Limits.registryReplyDepth else { return nil }
+            guard ReplyBounds.nestingDepth(of: task) <= Limits.registryReplyDepth else { return nil }
             return ReplyBounds.standard?.createArray(task, count)
         }
         let pointer = UnsafeMutablePointer<redisReplyObjectFunctions>.allocate(capacity: 1)

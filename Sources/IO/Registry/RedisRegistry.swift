@@ -27,8 +27,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         public var timeout: Duration
         /// The interval at which an open connection is probed and checked for data loss.
         public var probeInterval: Duration
-        /// The delay before the first reconnection attempt, which doubles up to `maxBackoff`. The maximum is short,
-        /// because a cluster must register again in an emptied Redis before a new node bootstraps another cluster.
+        /// The delay before the first reconnection attempt. The delay doubles up to `maxBackoff`, which is short on
+        /// purpose: after Redis loses its data, existing nodes must register again before a new node finds Redis empty
+        /// and starts a second cluster.
         public var initialBackoff: Duration
         public var maxBackoff: Duration
 
@@ -48,7 +49,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     let loop: EventLoop
     let client: RedisClient
     var prefix: String { client.prefix }
-    /// The confirmed cluster ID. Member entries of other clusters are ignored.
+    /// The confirmed cluster ID, or nil until it is confirmed. Once it is set, member entries of other clusters are
+    /// ignored.
     var cluster: ClusterID?
     private var registered: (id: NodeID, entry: [UInt8])?
 
@@ -89,7 +91,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         ) { result in
             completion(
                 result.flatMap { replies in
-                    Self.expectOK(replies[0]).flatMap { Self.expectInteger(replies[1]).map { _ in } }
+                    Self.validateOKReply(replies[0]).flatMap { Self.integer(fromReply: replies[1]).map { _ in } }
                 })
         }
     }
@@ -99,7 +101,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         self.registered = nil
         let key = prefix + "member:\(node.name)"
         client.run(.deleteIfEqual, keys: [key], arguments: [.bytes(registered.entry)]) { result in
-            completion(result.flatMap { Self.expectInteger($0).map { _ in } })
+            completion(result.flatMap { Self.integer(fromReply: $0).map { _ in } })
         }
     }
 
@@ -110,35 +112,35 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
 
     // MARK: - Cluster ID
 
-    public func claimFounder(
+    public func proposeClusterID(
         _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
     ) {
         let founder = RedisPart.text(prefix + "founder")
         let claim: [RedisPart] = [
             "SET", founder, .text(candidate.description), "NX", "PX", Self.clampedMillisecondsArgument(ttl),
         ]
-        // Read the permanent ID last. If this claim succeeded because the previous founder's claim expired, that
-        // founder's ID is visible by now.
+        // Read the permanent cluster ID last. This proposal may have succeeded only because an earlier node's proposal
+        // expired. If that node went on to create the cluster, its ID is stored by the time of this read.
         client.send([claim, ["GET", founder], ["GET", .text(prefix + "uuid")]]) { result in
             completion(
                 result.flatMap { replies in
                     let isConfirmed = replies[2] != .null
                     if !isConfirmed, case .error(let text) = replies[0] { return .failure(.refused(text)) }
-                    return Self.expectCluster(replies[isConfirmed ? 2 : 1]).map {
+                    return Self.clusterID(fromReply: replies[isConfirmed ? 2 : 1]).map {
                         FounderClaim(id: $0, isConfirmed: isConfirmed)
                     }
                 })
         }
     }
 
-    public func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
+    public func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
         cluster = id
         let key = RedisPart.text(prefix + "uuid")
         client.send([["SET", key, .text(id.description), "NX"], ["GET", key]]) { result in
             completion(
                 result.flatMap { replies in
                     if case .error(let text) = replies[0] { return .failure(.refused(text)) }
-                    return Self.expectCluster(replies[1])
+                    return Self.clusterID(fromReply: replies[1])
                 })
         }
     }
@@ -147,13 +149,14 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         client.send(["GET", .text(prefix + "uuid")]) { result in
             completion(
                 result.flatMap { reply in
-                    reply == .null ? .success(nil) : Self.expectCluster(reply).map(Optional.some)
+                    reply == .null ? .success(nil) : Self.clusterID(fromReply: reply).map(Optional.some)
                 })
         }
     }
 
-    public func claimView(
-        _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>
+    public func claimTiebreak(
+        viewNumber number: UInt64, by node: NodeName, ttl: Duration,
+        _ completion: @escaping RegistryCompletion<NodeName>
     ) {
         let key = RedisPart.text(prefix + "view:\(number)")
         let claim: [RedisPart] = ["SET", key, .text(node.rawValue), "NX", "PX", Self.clampedMillisecondsArgument(ttl)]
@@ -161,7 +164,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
             completion(
                 result.flatMap { replies in
                     if case .error(let text) = replies[0] { return .failure(.refused(text)) }
-                    return Self.expectBytes(replies[1]).flatMap { bytes in
+                    return Self.bytes(fromReply: replies[1]).flatMap { bytes in
                         NodeName(String(decoding: bytes, as: UTF8.self)).map { .success($0) }
                             ?? .failure(
                                 .malformed(
@@ -186,12 +189,12 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         let id = result.id.description
         let keys = [prefix + "result:" + id, prefix + "token:" + id]
         let arguments = [
-            .text(Self.sortableString(result.token)), .bytes(result.document),
+            .text(Self.sortableString(for: result.token)), .bytes(result.document),
             Self.clampedMillisecondsArgument(result.ttl),
         ]
         client.run(.writeResult, keys: keys, arguments: arguments) { reply in
             completion(
-                reply.flatMap { Self.expectInteger($0) }.flatMap { code in
+                reply.flatMap { Self.integer(fromReply: $0) }.flatMap { code in
                     switch code {
                     case 0: .success(.superseded)
                     case 1: .success(.written)
@@ -206,20 +209,22 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         client.send(["GET", .text(prefix + "result:\(id)")]) { result in
             completion(
                 result.flatMap { reply in
-                    reply == .null ? .success(nil) : Self.expectBytes(reply).map(Optional.some)
+                    reply == .null ? .success(nil) : Self.bytes(fromReply: reply).map(Optional.some)
                 })
         }
     }
 
     // MARK: - Encoding and decoding
 
-    /// Formats a token as fields of 10, 20 and 10 digits, so that the strings sort in token order.
-    static func sortableString(_ token: FencingToken) -> String {
-        func padded(_ number: some FixedWidthInteger, _ width: Int) -> String {
+    /// Formats a fencing token as three zero-padded numbers of 10, 20 and 10 digits, so that the strings sort in token
+    /// order.
+    static func sortableString(for token: FencingToken) -> String {
+        func zeroPadded(_ number: some FixedWidthInteger, toWidth width: Int) -> String {
             let digits = String(number)
             return String(repeating: "0", count: width - digits.utf8.count) + digits
         }
-        return padded(token.run, 10) + "." + padded(token.term.rawValue, 20) + "." + padded(token.attempt, 10)
+        return zeroPadded(token.run, toWidth: 10) + "." + zeroPadded(token.term.rawValue, toWidth: 20) + "."
+            + zeroPadded(token.attempt, toWidth: 10)
     }
 
     /// Returns the TTL in milliseconds, clamped because Redis rejects 0 and values that overflow its clock.
@@ -227,13 +232,13 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         .text(String(min(max(1, ttl.milliseconds), Int64(Limits.horizonSeconds) * 1000)))
     }
 
-    private static func expectOK(_ value: RedisValue) -> Result<Void, RegistryError> {
+    private static func validateOKReply(_ value: RedisValue) -> Result<Void, RegistryError> {
         if case .error(let text) = value { return .failure(.refused("Redis rejected a write: \(text)")) }
         return value.isOK
             ? .success(()) : .failure(.malformed("unexpected Redis reply: expected OK, got \(value.kind)"))
     }
 
-    private static func expectInteger(_ value: RedisValue) -> Result<Int64, RegistryError> {
+    private static func integer(fromReply value: RedisValue) -> Result<Int64, RegistryError> {
         switch value {
         case .integer(let number): .success(number)
         case .error(let text): .failure(.refused("Redis rejected a write: \(text)"))
@@ -241,7 +246,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    static func expectBytes(_ value: RedisValue) -> Result<[UInt8], RegistryError> {
+    static func bytes(fromReply value: RedisValue) -> Result<[UInt8], RegistryError> {
         switch value {
         case .bytes(let bytes): .success(bytes)
         case .error(let text): .failure(.refused("Redis rejected a read: \(text)"))
@@ -250,8 +255,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    private static func expectCluster(_ value: RedisValue) -> Result<ClusterID, RegistryError> {
-        expectBytes(value).flatMap { bytes in
+    private static func clusterID(fromReply value: RedisValue) -> Result<ClusterID, RegistryError> {
+        bytes(fromReply: value).flatMap { bytes in
             ClusterID(String(decoding: bytes.prefix(64), as: UTF8.self)).map { .success($0) }
                 ?? .failure(.malformed("the Redis key that stores this cluster's ID contains an invalid value"))
         }

@@ -1,7 +1,8 @@
 /// The Lua scripts that Redis runs atomically.
 enum RedisScript: CaseIterable, Sendable {
-    /// Writes a result unless one with the same or a greater token exists. KEYS: result, token. ARGV: token, document,
-    /// TTL in milliseconds. Returns 1 if written, 2 if already present, and 0 if superseded.
+    /// Writes a task's result, unless a result with the same or a greater fencing token exists. KEYS: result, token.
+    /// ARGV: token, document, TTL in milliseconds. Returns 1 if written, 2 if the same token is stored, and 0 if a
+    /// greater token is stored.
     case writeResult
     /// Deletes a key if it holds the given value. KEYS: key. ARGV: value. Returns the number of deleted keys.
     case deleteIfEqual

@@ -6,7 +6,8 @@ import Glibc
 public struct RedisTLS: Hashable, Sendable {
     /// The file of trusted certificate authorities, or nil for the system's trust store.
     public let authorities: String?
-    /// The client certificate file. Redis requires one unless it is configured with `tls-auth-clients no`.
+    /// The path of the client certificate file, or nil for none. Redis requires a client certificate unless it is
+    /// configured with `tls-auth-clients no`.
     public let certificate: String?
     /// The private key file, or nil if the key is in the certificate file.
     public let key: String?
@@ -21,9 +22,11 @@ public struct RedisTLS: Hashable, Sendable {
 
     /// Reads the files and builds the TLS configuration. Blocks, so it must not run on an event loop.
     func loadTrustConfiguration() throws(SystemError) -> ClientTrust {
-        let trusted = try authorities.map(Self.read)
+        let trusted = try authorities.map(Self.readPEMFile)
         var own: (chain: [UInt8], key: [UInt8])?
-        if let certificate { own = (try Self.read(certificate), try Self.read(key ?? certificate)) }
+        if let certificate {
+            own = (try Self.readPEMFile(at: certificate), try Self.readPEMFile(at: key ?? certificate))
+        }
         do {
             return try ClientTrust(authorities: trusted, clientCertificate: own)
         } catch {
@@ -31,7 +34,7 @@ public struct RedisTLS: Hashable, Sendable {
         }
     }
 
-    private static func read(_ path: String) throws(SystemError) -> [UInt8] {
+    private static func readPEMFile(at path: String) throws(SystemError) -> [UInt8] {
         guard let bytes = try DurableFile.read(path, upTo: fileBytes) else {
             throw SystemError(operation: "read \(path)", code: ENOENT)
         }

@@ -14,17 +14,19 @@ struct RedisTopology {
     private var candidates: [Address] { [configuredServer] + knownServers.filter { $0 != configuredServer } }
 
     /// Returns the server to try after a number of consecutive failures.
-    func serverToTry(afterFailures failures: Int) -> Address { candidates[failures % candidates.count] }
+    func serverToTry(afterFailures failureCount: Int) -> Address { candidates[failureCount % candidates.count] }
 
-    /// Returns how often all servers have been tried in a number of consecutive failures.
-    func completedCycles(afterFailures failures: Int) -> Int { failures / candidates.count }
+    /// Returns how many times the client has gone through the whole server list after `failureCount` consecutive failed
+    /// connection attempts.
+    func completedPassesOverServers(afterFailures failureCount: Int) -> Int { failureCount / candidates.count }
 
-    /// Records the mode that a handshake found, and returns whether the server may be used. A remembered address that
-    /// no longer belongs to a Redis Cluster may have been reassigned to an unrelated server.
-    mutating func recordHandshake(isSharded: Bool, afterFailures failures: Int) -> Bool {
+    /// Records whether the connected server is sharded, and returns whether the client may use that server. Returns
+    /// false for a discovered Redis Cluster address whose server is not sharded, because the address may now belong to
+    /// an unrelated Redis.
+    mutating func tryAcceptServer(isSharded: Bool, afterFailures failureCount: Int) -> Bool {
         self.isSharded = isSharded
         guard !isSharded else { return true }
-        guard serverToTry(afterFailures: failures) == configuredServer else { return false }
+        guard serverToTry(afterFailures: failureCount) == configuredServer else { return false }
         knownServers = []
         return true
     }

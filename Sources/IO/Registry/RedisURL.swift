@@ -25,7 +25,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     }
 
     public init(_ text: String) throws(Invalid) {
-        guard let separator = Self.rangeAtFirstColon(of: "://", in: text) else {
+        guard let separator = Self.range(of: "://", startingAtFirstColonIn: text) else {
             throw Invalid(reason: "the Redis URL has no scheme")
         }
         let scheme = text[..<separator.lowerBound]
@@ -41,7 +41,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         guard query.isEmpty || scheme == "rediss" else {
             throw Invalid(reason: "the Redis URL accepts query parameters only with TLS")
         }
-        tls = scheme == "rediss" ? try Self.parseTLSFiles(query.dropFirst()) : nil
+        tls = scheme == "rediss" ? try Self.parseTLSFilePaths(inQuery: query.dropFirst()) : nil
 
         var database = 0
         if let slash = rest.firstIndex(of: "/") {
@@ -70,7 +70,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             password = nil
         }
 
-        (host, port) = try Self.parseEndpoint(rest)
+        (host, port) = try Self.parseHostAndPort(rest)
     }
 
     public var description: String {
@@ -82,7 +82,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     }
 
     /// Parses the TLS query parameters. Error messages never quote the query, because it may be part of a password.
-    private static func parseTLSFiles(_ query: Substring) throws(Invalid) -> RedisTLS {
+    private static func parseTLSFilePaths(inQuery query: Substring) throws(Invalid) -> RedisTLS {
         var files: [Substring: String] = [:]
         for part in query.split(separator: "&") {
             let words = part.split(separator: "=", maxSplits: 1)
@@ -101,7 +101,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         return RedisTLS(authorities: files["ca"], certificate: files["cert"], key: files["key"])
     }
 
-    private static func parseEndpoint(_ text: Substring) throws(Invalid) -> (String, UInt16) {
+    private static func parseHostAndPort(_ text: Substring) throws(Invalid) -> (String, UInt16) {
         var host = text
         var port = defaultPort
         let bracket = text.lastIndex(of: "]")
@@ -127,7 +127,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         return (String(host), port)
     }
 
-    /// Parses an unsigned decimal number of at most 9 digits.
+    /// Parses an unsigned decimal number of at most 9 digits. Returns nil for any other text.
     private static func parseNumber(_ text: Substring) -> Int? {
         guard !text.isEmpty, text.utf8.count <= 9, text.utf8.allSatisfy({ (0x30...0x39).contains($0) }) else {
             return nil
@@ -135,7 +135,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         return Int(text)
     }
 
-    private static func rangeAtFirstColon(of part: String, in text: String) -> Range<String.Index>? {
+    private static func range(of part: String, startingAtFirstColonIn text: String) -> Range<String.Index>? {
         guard let colon = text.firstIndex(of: ":"), text[colon...].hasPrefix(part) else { return nil }
         return colon..<text.index(colon, offsetBy: part.count)
     }

@@ -68,9 +68,9 @@ enum RedisCommand {
     static func encode(_ parts: [RedisPart]) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(parts.reduce(16) { $0 + $1.count + 16 })
-        appendHeader("*", parts.count, to: &bytes)
+        appendRESPHeader(typePrefix: "*", count: parts.count, to: &bytes)
         for part in parts {
-            appendHeader("$", part.count, to: &bytes)
+            appendRESPHeader(typePrefix: "$", count: part.count, to: &bytes)
             switch part {
             case .text(let text): bytes += text.utf8
             case .bytes(let content): bytes += content
@@ -81,7 +81,7 @@ enum RedisCommand {
         return bytes
     }
 
-    private static func appendHeader(_ kind: Unicode.Scalar, _ count: Int, to bytes: inout [UInt8]) {
+    private static func appendRESPHeader(typePrefix kind: Unicode.Scalar, count: Int, to bytes: inout [UInt8]) {
         bytes.append(UInt8(ascii: kind))
         bytes += String(count).utf8
         bytes.append(0x0D)

@@ -16,7 +16,7 @@ public protocol Registry: AnyObject, Sendable {
     /// Whether the registry is connected, so that calls can succeed.
     var isConnected: Bool { get }
 
-    /// A warning for operators about a reachable store, or nil if no problem is known.
+    /// A warning for operators about the registry's health, such as low memory. Nil if no problem is known.
     var warning: String? { get }
 
     /// Connects, and keeps reconnecting until `stop`. Call this only once.
@@ -29,29 +29,34 @@ public protocol Registry: AnyObject, Sendable {
     /// Registers a node for `ttl`. The caller must renew the registration well before it expires.
     func register(_ member: RegisteredMember, ttl: Duration, _ completion: @escaping RegistryCompletion<Void>)
 
-    /// Removes the node's registration, unless another generation has replaced it.
+    /// Removes the node's registration, unless another process with the same node name has registered since.
     func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>)
 
-    /// Lists the registered members. Entries of clusters other than the confirmed one are omitted and counted.
+    /// Lists the registered members. Once the cluster ID is confirmed, members of other clusters are left out and
+    /// counted in `MemberListing.foreign`.
     func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>)
 
-    /// Proposes an ID for a new cluster, and returns the winning ID, which may be another node's. Of all nodes that
-    /// call this within `ttl`, exactly one wins. An ID that is already confirmed always wins.
-    func claimFounder(_ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>)
+    /// Proposes an ID for a new cluster, and returns the winning ID, which may be another node's proposal. Among all
+    /// proposals made within `ttl`, exactly one wins. If a cluster ID is already confirmed, that ID is returned
+    /// instead.
+    func proposeClusterID(
+        _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>)
 
-    /// Makes the cluster ID permanent unless another ID already is, and returns the permanent ID. A caller that
-    /// receives a different ID is in the wrong cluster. Afterward, entries of other clusters are ignored. Must be
-    /// repeated after the store loses its data.
-    func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>)
+    /// Stores `id` as the permanent cluster ID unless one is already stored, and returns the stored ID. If the returned
+    /// ID differs, the caller is in the wrong cluster. After this call, member listings leave out other clusters. Call
+    /// this method again whenever the store loses its data.
+    func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>)
 
     /// Returns the permanent cluster ID, or nil if there is none.
     func fetchClusterID(_ completion: @escaping RegistryCompletion<ClusterID?>)
 
-    /// Breaks a tie between two voters, and returns the winner: the first node to claim the view number.
-    func claimView(
-        _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>)
+    /// Breaks a tie between two voters that both want to create the cluster view with this number. Returns the winner,
+    /// which is the first node to claim the number.
+    func claimTiebreak(
+        viewNumber number: UInt64, by node: NodeName, ttl: Duration,
+        _ completion: @escaping RegistryCompletion<NodeName>)
 
-    /// Stores a task's outcome for its TTL, unless an outcome with a greater token exists.
+    /// Stores a task's outcome until its TTL expires, unless an outcome with a greater fencing token is already stored.
     func writeResult(_ result: StoredResult, _ completion: @escaping RegistryCompletion<WriteOutcome>)
 
     /// Returns a task's stored document, or nil if it does not exist or has expired.
@@ -67,7 +72,7 @@ public typealias RegistryCompletion<Value> = @Sendable (Result<Value, RegistryEr
 
 /// The identity and addresses that a node publishes for discovery.
 public struct RegisteredMember: Hashable, Sendable {
-    /// Nil while the node belongs to no cluster.
+    /// The ID of the node's cluster. Nil until the node has joined a cluster.
     public var cluster: ClusterID?
     public var name: NodeName
     public var generation: Generation
@@ -123,9 +128,9 @@ public struct StoredResult: Hashable, Sendable {
 
 public enum WriteOutcome: Hashable, Sendable {
     case written
-    /// The stored outcome has the same token, so the document was already written.
+    /// The stored outcome has the same fencing token, so this outcome was already written.
     case present
-    /// The stored outcome has a greater token, and is kept.
+    /// The write was skipped, because the stored outcome has a greater fencing token.
     case superseded
 }
 
@@ -140,7 +145,7 @@ public enum RegistryEvent: Hashable, Sendable {
 }
 
 public enum RegistryError: Error, Hashable, Sendable, CustomStringConvertible {
-    /// There is no connection.
+    /// The registry is not connected, so the call was not sent.
     case unavailable(String)
     /// Too many commands are pending. The command was not sent.
     case overloaded(String)
@@ -166,11 +171,11 @@ public enum RegistryError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// The ID of the existing cluster, or of the cluster that a node may bootstrap.
+/// The result of proposing a cluster ID: the ID of the existing cluster, or the winning proposal for a new cluster.
 public struct FounderClaim: Hashable, Sendable {
     public let id: ClusterID
-    /// Whether the cluster exists. If false, the founder may still exit before bootstrapping, and the claim then
-    /// expires.
+    /// Whether the cluster already exists. If false, the ID is only a proposal, which expires if the proposing node
+    /// exits before it creates the cluster.
     public let isConfirmed: Bool
 
     public init(id: ClusterID, isConfirmed: Bool) {

@@ -3,17 +3,17 @@ import ApusPrimitives
 extension Limits {
     /// The maximum number of commands that wait for a reply from Redis.
     static let registryCommands = 8192
-    /// The maximum total size of the commands that wait for a reply.
+    /// The maximum total size in bytes of the commands that wait for a reply from Redis.
     static let registryBytes = 64 << 20
     /// The size limit for one Redis reply: the largest result document, plus headroom.
     static let registryReplyBytes = 24 << 20
-    /// The size limit for an error text. Some Redis errors include lengthy advice.
+    /// The maximum number of bytes kept from a Redis error reply. Some errors include lengthy advice.
     static let registryErrorBytes = 800
     /// The maximum number of elements of one array in a reply.
     static let registryReplyElements = 16_384
     /// The maximum nesting depth of arrays in a reply. hiredis 0.14 has this limit itself; hiredis 1.x has none.
     static let registryReplyDepth = 7
-    /// The size limit for one member's entry.
+    /// The maximum size in bytes of one member's entry in Redis.
     static let registryMemberBytes = 4096
     /// The maximum number of names in the member index, including recently expired members.
     static let registryMemberKeys = 4096

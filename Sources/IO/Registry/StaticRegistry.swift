@@ -27,20 +27,21 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
 
     public func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>) { failUnsupported(completion) }
 
-    public func claimFounder(
+    public func proposeClusterID(
         _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
     ) {
         failUnsupported(completion)
     }
 
-    public func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
+    public func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
         failUnsupported(completion)
     }
 
     public func fetchClusterID(_ completion: @escaping RegistryCompletion<ClusterID?>) { failUnsupported(completion) }
 
-    public func claimView(
-        _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>
+    public func claimTiebreak(
+        viewNumber number: UInt64, by node: NodeName, ttl: Duration,
+        _ completion: @escaping RegistryCompletion<NodeName>
     ) {
         failUnsupported(completion)
     }

@@ -11,24 +11,26 @@ import Glibc
 ///
 /// `@unchecked`: accessed only on its loop, except for `init` and `send`.
 public final class HTTPClient: @unchecked Sendable {
-    /// Returns why connections to an address are forbidden, or nil if they are allowed. The text completes a sentence
-    /// that starts with the address.
+    /// Returns why connections to an address are forbidden, or nil if they are allowed. The error message consists of
+    /// the address followed by the returned text.
     public typealias AddressFilter = @Sendable (SocketIP) -> String?
 
     let rule: AddressFilter?
     private let authorities: String?
     private let loop: EventLoop
     private let multi: UnsafeMutableRawPointer
-    private var transfers: [UnsafeMutableRawPointer: HTTPTransfer] = [:]  // Bound: requests in progress.
-    private var watchers: [Int32: SocketWatcher] = [:]  // Bound: the sockets of those requests.
+    private var transfers: [UnsafeMutableRawPointer: HTTPTransfer] = [:]  // Bound: one entry per request in progress.
+    private var watchers: [Int32: SocketWatcher] = [:]  // Bound: one entry per socket that libcurl is using.
     private var timer: (any ScheduledAction)?
 
+    /// Creates a client and starts its event loop thread.
+    ///
     /// - Parameters:
     ///   - name: The name of the client's thread.
     ///   - rule: Filters the addresses that the client may connect to. Nil allows all addresses.
+    ///   - authorities: The path of a file with the CA certificates to trust. Nil uses the system's certificates.
     ///   - connections: The maximum number of concurrent connections. Further requests wait, and the wait counts toward
     ///     their timeout.
-    ///   - authorities: The path of a file with the CA certificates to trust.
     public init(
         name: String, rule: AddressFilter? = nil, authorities: String? = nil,
         connections: Int = OpenFileLimit.current.maxOutboundConnections
@@ -44,18 +46,18 @@ public final class HTTPClient: @unchecked Sendable {
         loop.execute { [self] in
             apus_curl_watch(
                 self.multi,
-                { _, descriptor, what, client, _ in
-                    HTTPClient.fromPointer(client).updateSocketWatcher(descriptor, what)
+                { _, descriptor, curlPollAction, client, _ in
+                    HTTPClient.client(fromOpaquePointer: client).watchSocket(descriptor, curlPollAction: curlPollAction)
                     return 0
                 },
                 { _, milliseconds, client in
-                    HTTPClient.fromPointer(client).setTimer(milliseconds)
+                    HTTPClient.client(fromOpaquePointer: client).setCurlTimer(milliseconds: milliseconds)
                     return 0
                 }, Unmanaged.passUnretained(self).toOpaque())
         }
     }
 
-    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> HTTPClient {
+    private static func client(fromOpaquePointer pointer: UnsafeMutableRawPointer?) -> HTTPClient {
         guard let pointer else { preconditionFailure("A libcurl callback has no client.") }
         return Unmanaged<HTTPClient>.fromOpaque(pointer).takeUnretainedValue()
     }
@@ -64,7 +66,7 @@ public final class HTTPClient: @unchecked Sendable {
     public func shutdown() async {
         await withCheckedContinuation { continuation in
             loop.execute { [self] in
-                for easy in Array(transfers.keys) { finishTransfer(easy, .failure(.cancelled)) }
+                for easy in Array(transfers.keys) { finishTransfer(curlHandle: easy, with: .failure(.cancelled)) }
                 curl_multi_cleanup(multi)
                 for watcher in watchers.values { watcher.close() }
                 watchers = [:]
@@ -81,10 +83,12 @@ public final class HTTPClient: @unchecked Sendable {
         let cancellation = CancellationHandle()
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                loop.execute { [self] in startTransfer(request, cancellation) { continuation.resume(returning: $0) } }
+                loop.execute { [self] in
+                    startTransfer(for: request, cancellation: cancellation) { continuation.resume(returning: $0) }
+                }
             }
         } onCancel: {
-            loop.execute { [self] in cancel(cancellation) }
+            loop.execute { [self] in cancelTransfer(for: cancellation) }
         }
         return try result.get()
     }
@@ -96,8 +100,8 @@ public final class HTTPClient: @unchecked Sendable {
     }
 
     private func startTransfer(
-        _ request: OutboundRequest, _ cancellation: CancellationHandle,
-        _ done: @escaping (Result<OutboundResponse, TransferError>) -> Void
+        for request: OutboundRequest, cancellation: CancellationHandle,
+        completion done: @escaping (Result<OutboundResponse, TransferError>) -> Void
     ) {
         guard !cancellation.isCancelled else { return done(.failure(.cancelled)) }
         guard let transfer = HTTPTransfer(request, rule: rule, done) else {
@@ -109,12 +113,14 @@ public final class HTTPClient: @unchecked Sendable {
         curl_multi_add_handle(multi, transfer.easy)
     }
 
-    private func cancel(_ cancellation: CancellationHandle) {
+    private func cancelTransfer(for cancellation: CancellationHandle) {
         cancellation.isCancelled = true
-        if let easy = cancellation.easy { finishTransfer(easy, .failure(.cancelled)) }
+        if let easy = cancellation.easy { finishTransfer(curlHandle: easy, with: .failure(.cancelled)) }
     }
 
-    private func finishTransfer(_ easy: UnsafeMutableRawPointer, _ result: Result<OutboundResponse, TransferError>) {
+    private func finishTransfer(
+        curlHandle easy: UnsafeMutableRawPointer, with result: Result<OutboundResponse, TransferError>
+    ) {
         guard let transfer = transfers.removeValue(forKey: easy) else { return }
         curl_multi_remove_handle(multi, easy)
         transfer.completion(result)
@@ -122,8 +128,8 @@ public final class HTTPClient: @unchecked Sendable {
 
     // MARK: libcurl's sockets and timer
 
-    private func updateSocketWatcher(_ descriptor: Int32, _ what: Int32) {
-        guard what != CURL_POLL_REMOVE else {
+    private func watchSocket(_ descriptor: Int32, curlPollAction: Int32) {
+        guard curlPollAction != CURL_POLL_REMOVE else {
             watchers.removeValue(forKey: descriptor)?.close()
             return
         }
@@ -133,35 +139,37 @@ public final class HTTPClient: @unchecked Sendable {
                     var events: Int32 = 0
                     if readyEvents.contains(.readable) { events |= CURL_CSELECT_IN }
                     if readyEvents.contains(.writable) { events |= CURL_CSELECT_OUT }
-                    performSocketAction(descriptor, events)
+                    notifyCurlOfSocketEvents(descriptor: descriptor, events: events)
                 }
             } catch {
-                // Without a watcher, the transfer ends at its timeout.
+                // The socket cannot be watched, so its transfer fails when its timeout expires.
                 return
             }
         }
         var interest: SocketWatcher.Interest = []
-        if what & CURL_POLL_IN != 0 { interest.insert(.readable) }
-        if what & CURL_POLL_OUT != 0 { interest.insert(.writable) }
+        if curlPollAction & CURL_POLL_IN != 0 { interest.insert(.readable) }
+        if curlPollAction & CURL_POLL_OUT != 0 { interest.insert(.writable) }
         watchers[descriptor]?.watch(interest)
     }
 
-    private func setTimer(_ milliseconds: Int) {
+    private func setCurlTimer(milliseconds: Int) {
         timer?.cancel()
         timer = nil
         guard milliseconds >= 0 else { return }
         // Always go through a timer, because libcurl must not be called from within its own callback.
         timer = loop.schedule(after: .milliseconds(milliseconds)) { [self] in
-            performSocketAction(CURL_SOCKET_TIMEOUT, 0)
+            notifyCurlOfSocketEvents(descriptor: CURL_SOCKET_TIMEOUT, events: 0)
         }
     }
 
-    private func performSocketAction(_ descriptor: Int32, _ events: Int32) {
+    private func notifyCurlOfSocketEvents(descriptor: Int32, events: Int32) {
         var running: Int32 = 0
         curl_multi_socket_action(multi, descriptor, events, &running)
         var result = CURLE_OK
         while let done = apus_curl_next_done(multi, &result) {
-            if let transfer = transfers[done] { finishTransfer(done, transfer.makeResult(result)) }
+            if let transfer = transfers[done] {
+                finishTransfer(curlHandle: done, with: transfer.makeResult(from: result))
+            }
         }
     }
 }

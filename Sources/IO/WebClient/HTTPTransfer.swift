@@ -30,7 +30,7 @@ final class HTTPTransfer {
         self.rule = rule
         self.completion = completion
         errorDetail.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
-        configureHandle(easy)
+        configureCurlHandle(easy)
     }
 
     deinit {
@@ -39,14 +39,14 @@ final class HTTPTransfer {
         errorDetail.deallocate()
     }
 
-    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> HTTPTransfer {
+    private static func transfer(fromOpaquePointer pointer: UnsafeMutableRawPointer?) -> HTTPTransfer {
         guard let pointer else { preconditionFailure("A libcurl callback has no exchange.") }
         return Unmanaged<HTTPTransfer>.fromOpaque(pointer).takeUnretainedValue()
     }
 
     // MARK: Request
 
-    private func configureHandle(_ easy: UnsafeMutableRawPointer) {
+    private func configureCurlHandle(_ easy: UnsafeMutableRawPointer) {
         let context = Unmanaged.passUnretained(self).toOpaque()
         apus_curl_set_text(easy, CURLOPT_URL, request.url)
         apus_curl_set_text(easy, CURLOPT_PROXY, "")
@@ -61,19 +61,19 @@ final class HTTPTransfer {
         apus_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, errorDetail)
         apus_curl_set_transfer(easy, CURLOPT_HEADERFUNCTION) { bytes, size, count, transfer in
             // Returning anything but the byte count aborts the transfer.
-            HTTPTransfer.fromPointer(transfer).handleHeaderLine(
+            HTTPTransfer.transfer(fromOpaquePointer: transfer).tryAppendHeaderLine(
                 UnsafeRawBufferPointer(start: bytes, count: size * count))
                 ? size * count : 0
         }
         apus_curl_set_pointer(easy, CURLOPT_HEADERDATA, context)
         apus_curl_set_transfer(easy, CURLOPT_READFUNCTION) { buffer, size, count, transfer in
-            HTTPTransfer.fromPointer(transfer).readRequestBody(
-                UnsafeMutableRawBufferPointer(start: buffer, count: size * count))
+            HTTPTransfer.transfer(fromOpaquePointer: transfer).copyNextRequestBytes(
+                into: UnsafeMutableRawBufferPointer(start: buffer, count: size * count))
         }
         apus_curl_set_pointer(easy, CURLOPT_READDATA, context)
         apus_curl_set_long(easy, CURLOPT_HTTP_VERSION, apus_curl_http_1_1)
         apus_curl_set_text(easy, CURLOPT_PROTOCOLS_STR, "http,https")
-        configureBody(easy, context)
+        configureMethodAndBody(curlHandle: easy, callbackContext: context)
         var lines: [String] = request.headers.map { $0.value.isEmpty ? "\($0.name);" : "\($0.name): \($0.value)" }
         // Suppress the headers that libcurl would add by default.
         for name in ["Accept", "Content-Type", "Expect"] {
@@ -82,24 +82,26 @@ final class HTTPTransfer {
         for line in lines { headers = curl_slist_append(headers, line) }
         apus_curl_set_headers(easy, CURLOPT_HTTPHEADER, headers)
         apus_curl_set_transfer(easy, CURLOPT_WRITEFUNCTION) { bytes, size, count, transfer in
-            HTTPTransfer.fromPointer(transfer).handleBodyChunk(
+            HTTPTransfer.transfer(fromOpaquePointer: transfer).consumeResponseBodyChunk(
                 UnsafeRawBufferPointer(start: bytes, count: size * count))
         }
         apus_curl_set_pointer(easy, CURLOPT_WRITEDATA, context)
         guard rule != nil else { return }
         apus_curl_set_opener(easy) { transfer, _, address in
             guard let address else { return CURL_SOCKET_BAD }
-            return HTTPTransfer.fromPointer(transfer).openSocket(address)
+            return HTTPTransfer.transfer(fromOpaquePointer: transfer).openSocketIfAllowed(to: address)
         }
         apus_curl_set_pointer(easy, CURLOPT_OPENSOCKETDATA, context)
     }
 
     /// Configures the method and body so that libcurl cannot send a mutating request twice.
     ///
-    /// libcurl resends a request on a new connection if a reused connection closes without a response. It cannot resend
-    /// a body that comes from a read callback without a seek callback. A mutating request without a body gets a fresh
-    /// connection instead.
-    private func configureBody(_ easy: UnsafeMutableRawPointer, _ context: UnsafeMutableRawPointer) {
+    /// libcurl resends a request if a reused connection closes without a response. To prevent that, the body is
+    /// supplied through a read callback without a seek callback, which libcurl cannot rewind. A mutating request
+    /// without a body uses a new connection instead.
+    private func configureMethodAndBody(
+        curlHandle easy: UnsafeMutableRawPointer, callbackContext context: UnsafeMutableRawPointer
+    ) {
         let isMutating = ![.get, .head, .options].contains(request.method)
         if let body = request.body, !body.isEmpty {
             apus_curl_set_long(easy, CURLOPT_POST, 1)
@@ -117,7 +119,7 @@ final class HTTPTransfer {
         if request.method != .head { apus_curl_set_text(easy, CURLOPT_CUSTOMREQUEST, request.method.rawValue) }
     }
 
-    private func readRequestBody(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
+    private func copyNextRequestBytes(into buffer: UnsafeMutableRawBufferPointer) -> Int {
         guard let body = request.body else { return 0 }
         let count = min(buffer.count, body.count - sentBytes)
         buffer.copyBytes(from: body[sentBytes..<sentBytes + count])
@@ -125,7 +127,7 @@ final class HTTPTransfer {
         return count
     }
 
-    private func openSocket(_ target: UnsafeMutablePointer<curl_sockaddr>) -> curl_socket_t {
+    private func openSocketIfAllowed(to target: UnsafeMutablePointer<curl_sockaddr>) -> curl_socket_t {
         let reason = withUnsafePointer(to: target.pointee.addr) { address -> (String, String)? in
             guard let address = SocketIP(address) else { return ("the address", "is neither IPv4 nor IPv6") }
             return rule?(address).map { (address.description, $0) }
@@ -141,7 +143,7 @@ final class HTTPTransfer {
     // MARK: Response
 
     /// Parses one header line. Returns false if the response has too many header lines.
-    private func handleHeaderLine(_ bytes: UnsafeRawBufferPointer) -> Bool {
+    private func tryAppendHeaderLine(_ bytes: UnsafeRawBufferPointer) -> Bool {
         let line = String(decoding: bytes, as: UTF8.self)
         // Each status line starts a new header, because `100 Continue` can precede the final response.
         if line.hasPrefix("HTTP/") {
@@ -166,7 +168,7 @@ final class HTTPTransfer {
         return true
     }
 
-    private func handleBodyChunk(_ bytes: UnsafeRawBufferPointer) -> Int {
+    private func consumeResponseBodyChunk(_ bytes: UnsafeRawBufferPointer) -> Int {
         if let onBody = request.onBody {
             onBody(Array(bytes))
             return bytes.count
@@ -179,8 +181,8 @@ final class HTTPTransfer {
         return bytes.count + 1
     }
 
-    /// Decompresses the body, because some servers compress responses unrequested. If the request set
-    /// `Accept-Encoding`, the body is left as is.
+    /// Decompresses the response body, because some servers compress responses even if the client did not request that.
+    /// If the request set `Accept-Encoding`, the body is left as is.
     private func decompressBody() {
         guard !response.body.isEmpty, !request.headers.contains(.acceptEncoding),
             let coding = response.headers[.contentEncoding]?.lowercased(),
@@ -198,22 +200,22 @@ final class HTTPTransfer {
         (response.body, response.isTruncated) = (
             body, response.isTruncated || isTruncated != 0 || count > request.maxResponseBytes
         )
-        // These headers describe the compressed body.
+        // Remove the headers that describe the compressed body.
         response.headers[.contentEncoding] = nil
         response.headers[.contentLength] = nil
     }
 
-    func makeResult(_ result: CURLcode) -> Result<OutboundResponse, TransferError> {
-        if result == CURLE_OK || response.isTruncated {
+    func makeResult(from curlCode: CURLcode) -> Result<OutboundResponse, TransferError> {
+        if curlCode == CURLE_OK || response.isTruncated {
             response.status = apus_curl_long(easy, CURLINFO_RESPONSE_CODE)
             decompressBody()
             return .success(response)
         }
         if let abortError { return .failure(abortError) }
         let errorDetail = String(cString: errorDetail)
-        let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(result)) : errorDetail
+        let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(curlCode)) : errorDetail
         let isSent = apus_curl_long(easy, CURLINFO_REQUEST_SIZE) > 0
-        switch result {
+        switch curlCode {
         case CURLE_COULDNT_RESOLVE_HOST: return .failure(.unknownHost)
         case CURLE_OPERATION_TIMEDOUT: return .failure(.timedOut(sent: isSent))
         case CURLE_COULDNT_CONNECT: return .failure(.unreachable(text))

@@ -15,7 +15,7 @@ public enum MailClient {
         let transfer = MailTransfer(mail)
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                Thread.detachNewThread { transfer.run { continuation.resume(returning: $0) } }
+                Thread.detachNewThread { transfer.sendBlocking { continuation.resume(returning: $0) } }
             }
         } onCancel: {
             transfer.cancel()
@@ -32,11 +32,12 @@ public struct Mail: Sendable {
     public var sender: String
     public var recipients: [String]
     public var message: [UInt8]
-    /// The login name. If set, the message is sent only over TLS with a verified certificate.
+    /// The SMTP login name, or nil to send without logging in. If set, the message is sent only over TLS with a
+    /// verified certificate.
     public var user: String?
     public var password: String?
-    /// The path of a file with the only CA certificates to trust, which makes TLS mandatory. Nil uses those of the
-    /// system.
+    /// The path of a file with the CA certificates to trust instead of the system's. Setting a path makes TLS
+    /// mandatory. Nil uses the system's certificates.
     public var certificates: String?
     public var connectTimeout = Duration.seconds(10)
     /// The timeout for each server reply, and for sending each part of the message.
@@ -62,8 +63,8 @@ public struct Mail: Sendable {
 
 public enum MailReply: Hashable, Sendable {
     case accepted
-    /// The server rejected the message. `text` is the full reply with its code, and names the recipient if only one was
-    /// rejected.
+    /// The server rejected the message. `text` is the full reply including its code. If the server rejected a specific
+    /// recipient, `text` also names that recipient.
     case rejected(code: Int, text: String)
     /// The server rejected the connection, the EHLO name or the login. The message itself may be fine.
     case sessionRejected(String)

@@ -18,7 +18,8 @@ final class MailTransfer: @unchecked Sendable {
     /// The lines received so far of the current reply.
     private var replyLines: [String] = []
     private var rejection: MailReply?
-    /// Whether `MAIL FROM` has been sent. Earlier replies apply to the session, not to the message.
+    /// Whether `MAIL FROM` has been sent. A rejection before that command applies to the SMTP session, not to the
+    /// message.
     private var hasStartedTransaction = false
 
     init(_ mail: Mail) { self.mail = mail }
@@ -28,7 +29,7 @@ final class MailTransfer: @unchecked Sendable {
 
     /// Sends the message, blocking the calling thread. Calls `completion` once, as soon as the result is known and
     /// before `QUIT` is sent.
-    func run(_ completion: (Result<MailReply, TransferError>) -> Void) {
+    func sendBlocking(_ completion: (Result<MailReply, TransferError>) -> Void) {
         while MailClient.connectionSlots.wait(timeout: .now() + 0.25) == .timedOut {
             if isCancelled.load(ordering: .relaxed) { return completion(.failure(.cancelled)) }
         }
@@ -40,80 +41,88 @@ final class MailTransfer: @unchecked Sendable {
         for recipient in mail.recipients { recipients = curl_slist_append(recipients, "<\(recipient)>") }
         defer { curl_slist_free_all(recipients) }
         // The handle is created last so that it is cleaned up first, because cleanup still sends `QUIT`.
-        guard let easy = curl_easy_init() else { return completion(.failure(.unreachable("libcurl is out of memory"))) }
-        defer { curl_easy_cleanup(easy) }
-        apus_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, errorDetail)
-        apus_curl_set_headers(easy, CURLOPT_MAIL_RCPT, recipients)
-        configureHandle(easy)
-        configureTLS(easy)
-        lastProgressAt = .now
-        var result = curl_easy_perform(easy)
-        if result == CURLE_SSL_CONNECT_ERROR, allowsPlaintext {
-            // The server offers STARTTLS, but the handshake failed. Retry without TLS.
-            apus_curl_set_long(easy, CURLOPT_USE_SSL, apus_curl_tls_none)
-            result = curl_easy_perform(easy)
+        guard let curlHandle = curl_easy_init() else {
+            return completion(.failure(.unreachable("libcurl is out of memory")))
         }
-        completion(makeResult(result, String(cString: errorDetail)))
+        defer { curl_easy_cleanup(curlHandle) }
+        apus_curl_set_pointer(curlHandle, CURLOPT_ERRORBUFFER, errorDetail)
+        apus_curl_set_headers(curlHandle, CURLOPT_MAIL_RCPT, recipients)
+        configureCurlHandle(curlHandle)
+        configureTLS(on: curlHandle)
+        lastProgressAt = .now
+        var curlCode = curl_easy_perform(curlHandle)
+        if curlCode == CURLE_SSL_CONNECT_ERROR, allowsPlaintext {
+            // The server offers STARTTLS, but the handshake failed. Retry without TLS.
+            apus_curl_set_long(curlHandle, CURLOPT_USE_SSL, apus_curl_tls_none)
+            curlCode = curl_easy_perform(curlHandle)
+        }
+        completion(makeResult(from: curlCode, errorDetail: String(cString: errorDetail)))
     }
 
-    /// Whether TLS is opportunistic, because no setting requires it.
+    /// Whether the message may be sent without TLS. True for an `smtp:` URL without a login or a CA file.
     private var allowsPlaintext: Bool { mail.user == nil && mail.certificates == nil && mail.server.hasPrefix("smtp:") }
 
-    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> MailTransfer {
+    private static func transfer(fromOpaquePointer pointer: UnsafeMutableRawPointer?) -> MailTransfer {
         guard let pointer else { preconditionFailure("A libcurl callback has no mail exchange.") }
         return Unmanaged<MailTransfer>.fromOpaque(pointer).takeUnretainedValue()
     }
 
-    private func configureHandle(_ easy: UnsafeMutableRawPointer) {
+    private func configureCurlHandle(_ curlHandle: UnsafeMutableRawPointer) {
         let context = Unmanaged.passUnretained(self).toOpaque()
-        apus_curl_set_text(easy, CURLOPT_URL, mail.server)
-        apus_curl_set_text(easy, CURLOPT_PROTOCOLS_STR, "smtp,smtps")
-        apus_curl_set_text(easy, CURLOPT_PROXY, "")
-        apus_curl_set_long(easy, CURLOPT_NOSIGNAL, 1)
-        apus_curl_set_long(easy, CURLOPT_CONNECTTIMEOUT_MS, Int(mail.connectTimeout.milliseconds))
-        // `shouldContinue` enforces the timeouts. libcurl's default would abort each reply after two minutes.
+        apus_curl_set_text(curlHandle, CURLOPT_URL, mail.server)
+        apus_curl_set_text(curlHandle, CURLOPT_PROTOCOLS_STR, "smtp,smtps")
+        apus_curl_set_text(curlHandle, CURLOPT_PROXY, "")
+        apus_curl_set_long(curlHandle, CURLOPT_NOSIGNAL, 1)
+        apus_curl_set_long(curlHandle, CURLOPT_CONNECTTIMEOUT_MS, Int(mail.connectTimeout.milliseconds))
+        // `shouldContinueTransfer` enforces the real timeouts. Set libcurl's own reply timeout above them, because its
+        // default is only two minutes.
         let longest = max(mail.replyTimeout, mail.finalReplyTimeout)
-        apus_curl_set_long(easy, CURLOPT_SERVER_RESPONSE_TIMEOUT, Int(longest.components.seconds) + 10)
-        apus_curl_set_text(easy, CURLOPT_MAIL_FROM, "<\(mail.sender)>")
-        apus_curl_set_long(easy, CURLOPT_UPLOAD, 1)
-        apus_curl_set_size(easy, CURLOPT_INFILESIZE_LARGE, curl_off_t(mail.message.count))
-        apus_curl_set_transfer(easy, CURLOPT_READFUNCTION) { buffer, size, count, transfer in
-            MailTransfer.fromPointer(transfer).readMessage(
-                UnsafeMutableRawBufferPointer(start: buffer, count: size * count))
+        apus_curl_set_long(curlHandle, CURLOPT_SERVER_RESPONSE_TIMEOUT, Int(longest.components.seconds) + 10)
+        apus_curl_set_text(curlHandle, CURLOPT_MAIL_FROM, "<\(mail.sender)>")
+        apus_curl_set_long(curlHandle, CURLOPT_UPLOAD, 1)
+        apus_curl_set_size(curlHandle, CURLOPT_INFILESIZE_LARGE, curl_off_t(mail.message.count))
+        apus_curl_set_transfer(curlHandle, CURLOPT_READFUNCTION) { buffer, size, count, transfer in
+            MailTransfer.transfer(fromOpaquePointer: transfer).copyNextMessageBytes(
+                into: UnsafeMutableRawBufferPointer(start: buffer, count: size * count))
         }
-        apus_curl_set_pointer(easy, CURLOPT_READDATA, context)
-        apus_curl_set_transfer(easy, CURLOPT_HEADERFUNCTION) { bytes, size, count, transfer in
-            MailTransfer.fromPointer(transfer).handleReplyLine(
+        apus_curl_set_pointer(curlHandle, CURLOPT_READDATA, context)
+        apus_curl_set_transfer(curlHandle, CURLOPT_HEADERFUNCTION) { bytes, size, count, transfer in
+            MailTransfer.transfer(fromOpaquePointer: transfer).parseServerReplyLine(
                 UnsafeRawBufferPointer(start: bytes, count: size * count))
             return size * count
         }
-        apus_curl_set_pointer(easy, CURLOPT_HEADERDATA, context)
+        apus_curl_set_pointer(curlHandle, CURLOPT_HEADERDATA, context)
         apus_curl_watch_transfer(
-            easy, { transfer, _, _, _, _ in MailTransfer.fromPointer(transfer).shouldContinue() ? 0 : 1 },
+            curlHandle,
+            { transfer, _, _, _, _ in
+                MailTransfer.transfer(fromOpaquePointer: transfer).shouldContinueTransfer() ? 0 : 1
+            },
             { _, kind, bytes, count, transfer in
                 if kind == CURLINFO_HEADER_OUT {
-                    MailTransfer.fromPointer(transfer).recordSentCommand(
+                    MailTransfer.transfer(fromOpaquePointer: transfer).recordSentCommand(
                         UnsafeRawBufferPointer(start: bytes, count: count))
                 }
                 return 0
             }, context)
     }
 
-    /// A login or a CA file requires verified TLS. Otherwise STARTTLS is opportunistic, and the certificate is not checked.
-    private func configureTLS(_ easy: UnsafeMutableRawPointer) {
-        apus_curl_set_long(easy, CURLOPT_USE_SSL, allowsPlaintext ? apus_curl_tls_optional : apus_curl_tls_required)
-        if let user = mail.user { apus_curl_set_text(easy, CURLOPT_USERNAME, user) }
-        if let password = mail.password { apus_curl_set_text(easy, CURLOPT_PASSWORD, password) }
-        trustCertificates(in: mail.certificates, for: easy)
+    /// Configures TLS. A login, a CA file or an `smtps:` URL requires TLS with a verified certificate. Otherwise
+    /// STARTTLS is used if available, and the certificate is not checked.
+    private func configureTLS(on curlHandle: UnsafeMutableRawPointer) {
+        apus_curl_set_long(
+            curlHandle, CURLOPT_USE_SSL, allowsPlaintext ? apus_curl_tls_optional : apus_curl_tls_required)
+        if let user = mail.user { apus_curl_set_text(curlHandle, CURLOPT_USERNAME, user) }
+        if let password = mail.password { apus_curl_set_text(curlHandle, CURLOPT_PASSWORD, password) }
+        trustCertificates(in: mail.certificates, for: curlHandle)
         if allowsPlaintext {
-            apus_curl_set_long(easy, CURLOPT_SSL_VERIFYPEER, 0)
-            apus_curl_set_long(easy, CURLOPT_SSL_VERIFYHOST, 0)
+            apus_curl_set_long(curlHandle, CURLOPT_SSL_VERIFYPEER, 0)
+            apus_curl_set_long(curlHandle, CURLOPT_SSL_VERIFYHOST, 0)
         }
     }
 
     // MARK: libcurl callbacks
 
-    private func readMessage(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
+    private func copyNextMessageBytes(into buffer: UnsafeMutableRawBufferPointer) -> Int {
         let count = min(buffer.count, mail.message.count - sentBytes)
         buffer.copyBytes(from: mail.message[sentBytes..<sentBytes + count])
         sentBytes += count
@@ -122,7 +131,7 @@ final class MailTransfer: @unchecked Sendable {
     }
 
     /// Returns false if the transfer has timed out or was cancelled.
-    private func shouldContinue() -> Bool {
+    private func shouldContinueTransfer() -> Bool {
         let limit =
             command == Self.quitCommand
             ? Self.quitTimeout : sentBytes == mail.message.count ? mail.finalReplyTimeout : mail.replyTimeout
@@ -138,7 +147,7 @@ final class MailTransfer: @unchecked Sendable {
     }
 
     /// Handles one line of a server reply. A hyphen after the code, as in `550-5.1.1`, means that more lines follow.
-    private func handleReplyLine(_ bytes: UnsafeRawBufferPointer) {
+    private func parseServerReplyLine(_ bytes: UnsafeRawBufferPointer) {
         lastProgressAt = .now
         let line = String(decoding: bytes.prefix { $0 != 0x0D && $0 != 0x0A }, as: UTF8.self)
         replyLines.append(line)
@@ -152,23 +161,26 @@ final class MailTransfer: @unchecked Sendable {
         var text = "\(code) " + replyLines.map { $0.dropFirst(4) }.joined(separator: " ")
         let recipient = command.hasPrefix("RCPT TO:<") ? command.dropFirst(9).prefix { $0 != ">" } : ""
         if !recipient.isEmpty, !text.contains(recipient) { text += " (\(recipient))" }
-        rejection = isSessionRejection(code, text) ? .sessionRejected(text) : .rejected(code: code, text: text)
+        rejection =
+            isSessionRejection(replyCode: code, replyText: text)
+            ? .sessionRejected(text) : .rejected(code: code, text: text)
     }
 
-    /// Returns whether an error reply rejects the session instead of the message.
+    /// Returns whether an SMTP error reply rejects the whole session instead of only this message.
     ///
-    /// Servers can also reject a session late: with 530 if it lacks a login or TLS (RFC 4954, RFC 3207). Postfix and
-    /// Exim report a bad EHLO name in their reply to `MAIL` or `RCPT`.
-    private func isSessionRejection(_ code: Int, _ text: String) -> Bool {
+    /// Every error before `MAIL FROM` rejects the session. Two later errors do so as well: code 530, which means that a
+    /// login or TLS is missing (RFC 4954, RFC 3207), and a bad EHLO name, which Postfix and Exim report in their reply
+    /// to `MAIL` or `RCPT`.
+    private func isSessionRejection(replyCode code: Int, replyText text: String) -> Bool {
         !hasStartedTransaction || code == 530
             || text.lowercased().split(separator: " ").contains { ["helo", "ehlo", "helo/ehlo"].contains($0) }
     }
 
     // MARK: Result
 
-    private func makeResult(_ result: CURLcode, _ errorDetail: String) -> Result<MailReply, TransferError> {
-        let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(result)) : errorDetail
-        switch result {
+    private func makeResult(from curlCode: CURLcode, errorDetail: String) -> Result<MailReply, TransferError> {
+        let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(curlCode)) : errorDetail
+        switch curlCode {
         case CURLE_OK: return .success(.accepted)
         case CURLE_ABORTED_BY_CALLBACK where isCancelled.load(ordering: .relaxed): return .failure(.cancelled)
         case CURLE_ABORTED_BY_CALLBACK, CURLE_OPERATION_TIMEDOUT:

@@ -10,7 +10,7 @@ public struct OutboundRequest: Sendable {
     public var timeout: Duration
     /// The timeout for establishing the connection.
     public var connectTimeout = Duration.seconds(10)
-    /// The maximum number of response body bytes to read. The transfer ends without waiting for the remainder.
+    /// The maximum number of response body bytes to read. A longer body is truncated, and the rest is not downloaded.
     public var maxResponseBytes: Int
     /// Receives the chunks of a streamed response body, on the client's loop. If set, the returned response has an
     /// empty body.
@@ -33,7 +33,7 @@ public struct OutboundResponse: Sendable {
     public var status = 0
     public var headers = HTTPFields()
     public var body: [UInt8] = []
-    /// Whether the body was longer than `maxResponseBytes`.
+    /// Whether the body was cut off because it exceeded the request's `maxResponseBytes`.
     public var isTruncated = false
 }
 

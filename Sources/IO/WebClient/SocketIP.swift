@@ -17,7 +17,7 @@ public struct SocketIP: Hashable, Sendable, CustomStringConvertible {
         }
     }
 
-    /// Returns nil unless the address is IPv4 or IPv6.
+    /// Copies the IP address from a socket address. Returns nil unless the address is IPv4 or IPv6.
     init?(_ address: UnsafePointer<sockaddr>) {
         let raw = UnsafeRawPointer(address)
         switch Int32(address.pointee.sa_family) {

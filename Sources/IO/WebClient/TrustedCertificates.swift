@@ -1,14 +1,15 @@
 import ApusCCurl
 import ApusEventLoop
 
-/// The system's CA bundle, if it is not where libcurl expects it.
+/// The path of the system's CA bundle, if the bundle is not at libcurl's default path. Nil otherwise.
 private let relocatedBundle: String? = curl_version_info(CURLVERSION_SEVENTH).pointee.cainfo.flatMap {
     SystemCertificates.fallbackBundlePath(replacing: String(cString: $0))
 }
 
-/// Sets the CA certificates of a transfer: those in `file`, or those of the system if it is nil.
-func trustCertificates(in file: String?, for easy: UnsafeMutableRawPointer) {
-    if let bundle = file ?? relocatedBundle { apus_curl_set_text(easy, CURLOPT_CAINFO, bundle) }
-    // libcurl also trusts a compiled-in directory, /etc/ssl/certs on Debian.
-    if file != nil { apus_curl_set_text(easy, CURLOPT_CAPATH, nil) }
+/// Makes a transfer trust the CA certificates in `caFilePath`, or the system's certificates if the path is nil.
+func trustCertificates(in caFilePath: String?, for curlHandle: UnsafeMutableRawPointer) {
+    if let bundle = caFilePath ?? relocatedBundle { apus_curl_set_text(curlHandle, CURLOPT_CAINFO, bundle) }
+    // Disable libcurl's built-in certificate directory (/etc/ssl/certs on Debian), so that only the given file is
+    // trusted.
+    if caFilePath != nil { apus_curl_set_text(curlHandle, CURLOPT_CAPATH, nil) }
 }

@@ -18,15 +18,15 @@ final class AdmissionControl {
     }
 
     private let settings: ServerSettings
-    /// The connections that count toward the limit. Lingering connections are excluded, because they time out and must
-    /// not block new clients.
-    private var admitted: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `ServerSettings.connections`.
+    /// The connections that count toward the connection limit. Connections that only wait for the client to close
+    /// (lingering) are excluded, because they time out and must not block new clients.
+    private var admitted: [ObjectIdentifier: ServerConnection] = [:]  // Bound: at most `ServerSettings.connections` entries.
     private var usageByHost: [String?: HostUsage] = [:]  // Bound: one entry per admitted connection.
     /// The bytes received so far for each large request body.
     private var bodies: [ObjectIdentifier: Int] = [:]  // Bound: one entry per admitted connection.
     private var bodyBytes = 0
-    /// The eviction candidates found at `lastScanAt`, with the next victim last. A full scan is slow, so it runs only
-    /// when no idle candidate is left.
+    /// The idle connections found by the last scan, with the next one to evict at the end. The list is cached because
+    /// scanning all connections is slow. A new scan runs only when the list is used up.
     private var idleCandidates: [ObjectIdentifier] = []
     private var overQuotaCandidates: [ObjectIdentifier] = []
     private var lastScanAt: Instant?
@@ -35,27 +35,28 @@ final class AdmissionControl {
 
     // MARK: Connections
 
-    /// Registers a connection and returns whether it may stay. The caller must call `remove` later in either case.
-    func admit(_ connection: ServerConnection, at now: Instant) -> Bool {
-        let hasCapacity = admitted.count < settings.connections || evictConnection(for: connection.host, at: now)
+    /// Registers a new connection, evicting another one if the server is full. Returns false if the new connection must
+    /// be rejected. In both cases, the caller must call `remove` later.
+    func tryAdmit(_ connection: ServerConnection, at now: Instant) -> Bool {
+        let hasCapacity = admitted.count < settings.connections || tryEvictConnection(toAdmit: connection.host, at: now)
         admitted[ObjectIdentifier(connection)] = connection
         usageByHost[connection.host, default: HostUsage()].connections += 1
         return hasCapacity
     }
 
     func remove(_ connection: ServerConnection) {
-        releaseBodyBytes(connection)
+        releaseBodyBytes(of: connection)
         guard admitted.removeValue(forKey: ObjectIdentifier(connection)) != nil else { return }
         usageByHost[connection.host]?.connections -= 1
         if usageByHost[connection.host]?.connections == 0 { usageByHost[connection.host] = nil }
     }
 
-    private func evictConnection(for host: String?, at now: Instant) -> Bool {
-        func isIdle(_ other: ServerConnection) -> Bool {
-            other.isIdle && now - other.since >= settings.minIdleBeforeEviction
+    private func tryEvictConnection(toAdmit host: String?, at now: Instant) -> Bool {
+        func isIdle(_ connection: ServerConnection) -> Bool {
+            connection.isIdle && now - connection.since >= settings.minIdleBeforeEviction
         }
         func isOverQuota(_ host: String?) -> Bool { usageByHost[host]?.connections ?? 0 > settings.connections / 2 }
-        var victim = popCandidate(from: &idleCandidates, isIdle)
+        var victim = popEvictionCandidate(from: &idleCandidates, isIdle)
         if victim == nil, lastScanAt.map({ now - $0 >= settings.evictionScanInterval }) ?? true {
             lastScanAt = now
             idleCandidates = admitted.values.filter(isIdle).map {
@@ -63,10 +64,10 @@ final class AdmissionControl {
             }
             .sorted { $0.since > $1.since }.map { $0.id }
             overQuotaCandidates = admitted.values.filter { isOverQuota($0.host) }.map { ObjectIdentifier($0) }
-            victim = popCandidate(from: &idleCandidates, isIdle)
+            victim = popEvictionCandidate(from: &idleCandidates, isIdle)
         }
         if victim == nil, !isOverQuota(host) {
-            victim = popCandidate(from: &overQuotaCandidates) { isOverQuota($0.host) }
+            victim = popEvictionCandidate(from: &overQuotaCandidates) { isOverQuota($0.host) }
         }
         guard let victim else { return false }
         remove(victim)
@@ -74,7 +75,9 @@ final class AdmissionControl {
         return true
     }
 
-    private func popCandidate(from candidates: inout [ObjectIdentifier], _ isEligible: (ServerConnection) -> Bool)
+    private func popEvictionCandidate(
+        from candidates: inout [ObjectIdentifier], _ isEligible: (ServerConnection) -> Bool
+    )
         -> ServerConnection?
     {
         while let id = candidates.popLast() {
@@ -85,19 +88,19 @@ final class AdmissionControl {
 
     // MARK: Bodies
 
-    /// Reserves memory for a body of which `bytes` have been received. Returns false, and releases the body's
-    /// reservation, if there is not enough.
-    func reserveBodyBytes(_ bytes: Int, for connection: ServerConnection) -> Bool {
+    /// Reserves memory for a request body of which `bytes` have been received. If there is not enough memory, releases
+    /// the body's earlier reservation and returns false.
+    func tryReserveBodyBytes(_ bytes: Int, for connection: ServerConnection) -> Bool {
         guard bytes > settings.limits.smallBodyBytes else { return true }
-        releaseBodyBytes(connection)
+        releaseBodyBytes(of: connection)
         let quarter = settings.limits.totalBodyBytes / 4
         while bodyBytes + bytes > settings.limits.totalBodyBytes {
             guard (usageByHost[connection.host]?.bodyBytes ?? 0) + bytes <= quarter else { return false }
             let others = bodies.compactMap { id, bytes in admitted[id].map { (connection: $0, bytes: bytes) } }
                 .filter { usageByHost[$0.connection.host]?.bodyBytes ?? 0 > quarter }
             guard let largest = others.max(by: { $0.bytes < $1.bytes })?.connection else { return false }
-            releaseBodyBytes(largest)
-            largest.dropBody()
+            releaseBodyBytes(of: largest)
+            largest.discardRequestBody()
         }
         bodies[ObjectIdentifier(connection)] = bytes
         bodyBytes += bytes
@@ -106,7 +109,7 @@ final class AdmissionControl {
     }
 
     /// Releases the reservation of a body that is complete or was dropped.
-    func releaseBodyBytes(_ connection: ServerConnection) {
+    func releaseBodyBytes(of connection: ServerConnection) {
         guard !bodies.isEmpty, let bytes = bodies.removeValue(forKey: ObjectIdentifier(connection)) else { return }
         bodyBytes -= bytes
         usageByHost[connection.host]?.bodyBytes -= bytes

@@ -17,15 +17,15 @@ struct BodyParser {
     private let limit: Int
     private var state: State
     private(set) var body: [UInt8] = []
-    /// The number of body bytes received. `body` is empty if the body was dropped.
+    /// The number of body bytes received, including bytes that were discarded instead of stored in `body`.
     private(set) var count = 0
     /// Whether the body is discarded instead of stored, because the request will get an error response.
     var isDropped = false { didSet { if isDropped { body = [] } } }
     /// The length from the request's header. Nil if the body is chunked.
     let declaredLength: Int?
 
-    /// Throws if the framing headers are ambiguous, because a proxy might interpret them differently (request
-    /// smuggling).
+    /// Creates a parser for the body that `head` announces. Throws if `Content-Length` and `Transfer-Encoding` are
+    /// ambiguous, because a proxy might interpret them differently (request smuggling).
     init(_ head: RequestHead, limit: Int) throws(RequestFault) {
         self.limit = limit
         let lengths = head.headers[values: .contentLength]
@@ -62,10 +62,10 @@ struct BodyParser {
         while !bytes.isEmpty {
             switch state {
             case .length(let remaining):
-                let consumed = consumeBodyBytes(&bytes, remaining)
+                let consumed = consumeBodyBytes(from: &bytes, upTo: remaining)
                 state = consumed == remaining ? .done : .length(remaining - consumed)
             case .chunkHead:
-                guard let line = try nextLine(&bytes) else { return }
+                guard let line = try consumeLine(from: &bytes) else { return }
                 let digits = line.prefix { $0 != UInt8(ascii: ";") && $0 != 0x20 && $0 != 0x09 }
                 guard !digits.isEmpty, digits.count <= 8, digits.allSatisfy(Self.isHexadecimal),
                     let size = Int(String(decoding: digits, as: UTF8.self), radix: 16)
@@ -73,14 +73,14 @@ struct BodyParser {
                 guard count + size <= limit else { throw .bodyTooLarge }
                 state = size == 0 ? .trailer(0) : .chunk(size)
             case .chunk(let remaining):
-                let consumed = consumeBodyBytes(&bytes, remaining)
+                let consumed = consumeBodyBytes(from: &bytes, upTo: remaining)
                 state = consumed == remaining ? .chunkEnd : .chunk(remaining - consumed)
             case .chunkEnd:
-                guard let line = try nextLine(&bytes) else { return }
+                guard let line = try consumeLine(from: &bytes) else { return }
                 guard line.isEmpty else { throw .malformed("a chunk is longer than its declared size") }
                 state = .chunkHead
             case .trailer(let lines):
-                guard let line = try nextLine(&bytes) else { return }
+                guard let line = try consumeLine(from: &bytes) else { return }
                 guard lines < 32 else { throw .headerTooLarge }
                 state = line.isEmpty ? .done : .trailer(lines + 1)
             case .done: return
@@ -88,7 +88,7 @@ struct BodyParser {
         }
     }
 
-    private mutating func consumeBodyBytes(_ bytes: inout ArraySlice<UInt8>, _ limit: Int) -> Int {
+    private mutating func consumeBodyBytes(from bytes: inout ArraySlice<UInt8>, upTo limit: Int) -> Int {
         let part = bytes.prefix(limit)
         if !isDropped {
             if body.isEmpty, let declaredLength { body.reserveCapacity(min(declaredLength, 1 << 20)) }
@@ -100,7 +100,7 @@ struct BodyParser {
     }
 
     /// Consumes and returns the next line without its CRLF. Returns nil if the line is incomplete.
-    private func nextLine(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) -> ArraySlice<UInt8>? {
+    private func consumeLine(from bytes: inout ArraySlice<UInt8>) throws(RequestFault) -> ArraySlice<UInt8>? {
         let end = bytes.firstIndex(of: 10) ?? bytes.endIndex
         guard end - bytes.startIndex <= Self.lineBytes else {
             throw .malformed("a chunk size or trailer line is too long")

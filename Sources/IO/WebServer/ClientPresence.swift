@@ -18,7 +18,7 @@ public final class ClientPresence: Sendable {
 
     private let state = Mutex(State())
 
-    /// Reserves memory from the server's response budget. Nil if memory is unlimited.
+    /// Requests a reservation from the server's memory budget for responses. Nil if response memory is unlimited.
     private let requestReservation: (@Sendable (Int, @escaping ResponseBudget.Grant) -> Void)?
 
     /// The client's IP address. Nil if unknown.
@@ -38,7 +38,7 @@ public final class ClientPresence: Sendable {
     /// response. Waits while unread responses use too much memory.
     ///
     /// - Parameter bytes: The memory needed to build the response.
-    public func reserveResponseBytes(_ bytes: Int) async -> Bool {
+    public func tryReserveResponseBytes(_ bytes: Int) async -> Bool {
         guard let requestReservation else { return true }
         return await withCheckedContinuation { continuation in
             requestReservation(bytes) { continuation.resume(returning: $0) }

@@ -1,7 +1,7 @@
 import ApusPrimitives
 
-/// A state machine that tracks a connection's phase and computes its timeouts. Handling a request has no timeout, but
-/// the client must get keep-alive bytes meanwhile.
+/// Tracks the phase of an HTTP connection and computes when the phase times out. While a route is handling a request,
+/// the connection never times out, but keep-alive bytes are due at regular intervals.
 struct ConnectionClock {
     enum Timeout: Hashable {
         /// The connection has been idle for too long.
@@ -43,14 +43,14 @@ struct ConnectionClock {
     }
 
     /// Updates the number of body bytes received, without resetting the start time of the phase.
-    mutating func recordBodyProgress(to bytes: Int) { phase = .body(bytes) }
+    mutating func recordBodyProgress(receivedBytes bytes: Int) { phase = .body(bytes) }
 
-    /// When `expiredTimeout` must be checked next. Nil if the current phase has no timeout.
+    /// The time at which the current phase times out. Nil if the phase has no timeout.
     var deadline: Instant? {
         switch phase {
         case .idle: since + settings.idleTimeout
         case .head: since + settings.headTimeout
-        case .body(let bytes), .writing(let bytes): since + allowedTransferTime(bytes)
+        case .body(let bytes), .writing(let bytes): since + allowedTransferTime(forByteCount: bytes)
         case .handling: since + settings.keepAliveInterval
         case .streaming: nil
         }
@@ -68,7 +68,7 @@ struct ConnectionClock {
         }
     }
 
-    private func allowedTransferTime(_ bytes: Int) -> Duration {
+    private func allowedTransferTime(forByteCount bytes: Int) -> Duration {
         settings.transferGrace + .milliseconds(Int64(bytes) * 1000 / Int64(max(1, settings.minimumRate)))
     }
 }

@@ -55,7 +55,8 @@ public struct Response: Sendable {
     public var status: HTTPResponse.Status
     public var headers: HTTPFields
     public var body: [UInt8]
-    /// Produces the rest of a streamed response. Called on the loop after `body` has been written.
+    /// Produces the rest of a streamed response. Called on the event loop after `body` has been written. Nil if the
+    /// response is not streamed.
     public var stream: (@Sendable (ResponseStream) -> Void)?
 
     public init(
@@ -88,7 +89,7 @@ public struct Response: Sendable {
     }
 
     /// Returns the encoded status line and header fields.
-    func encodedHead(_ framing: Framing, _ disposition: ConnectionDisposition, date: String) -> [UInt8] {
+    func encodedHead(framing: Framing, disposition: ConnectionDisposition, date: String) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(512)
         func appendLine(_ parts: String...) {

@@ -17,21 +17,24 @@ public final class HTTPServer: @unchecked Sendable {
     private let runsInline: @Sendable (Request) -> Bool
     private let handler: Handler
     private var listener: (any StreamListener)?
-    /// All open connections, including lingering ones.
-    private var connections: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `ServerSettings.connections`.
+    /// All open connections, including those that only wait for the client to close.
+    private var connections: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `ServerSettings.connections`, plus closing connections.
     let admission: AdmissionControl
     private var responseBudget: ResponseBudget
     private var budgetTimer: (any ScheduledAction)?
-    /// The number of connections that are draining the body of a request that already has its response.
+    /// The number of connections that have sent their response and are still discarding the rest of the request body.
     private var bodyLingerCount = 0
     private var date = (second: UInt64.max, text: "")
     private(set) var isShuttingDown = false
     private var onShutdownComplete: (@Sendable () -> Void)?
 
+    /// Creates a server without starting it.
+    ///
     /// - Parameters:
-    ///   - runsInline: Returns whether a request is cheap enough to handle on the loop. Other requests run on Swift's
-    ///     global pool.
-    ///   - faultResponse: Builds the response to a request that never reaches the handler.
+    ///   - runsInline: Returns whether a request is cheap enough to handle on the event loop. Other requests run on
+    ///     Swift's global thread pool.
+    ///   - faultResponse: Builds the error response for a request that the server rejects before it reaches the
+    ///     handler.
     public init(
         on network: any StreamNetwork, scheduler: any Scheduler, settings: ServerSettings,
         runsInline: @escaping @Sendable (Request) -> Bool,
@@ -76,7 +79,7 @@ public final class HTTPServer: @unchecked Sendable {
                 listener?.close()
                 listener = nil
                 isShuttingDown = true
-                for connection in connections.values { connection.handleServerShutdown() }
+                for connection in connections.values { connection.prepareForServerShutdown() }
                 grantWaitingReservations()
                 guard !connections.isEmpty else { return continuation.resume() }
                 let before = onShutdownComplete
@@ -93,15 +96,15 @@ public final class HTTPServer: @unchecked Sendable {
     private func accept(_ stream: any ByteStream, from host: String?) {
         let connection = ServerConnection(stream, from: host, server: self)
         connections[ObjectIdentifier(connection)] = connection
-        if admission.admit(connection, at: scheduler.now) {
+        if admission.tryAdmit(connection, at: scheduler.now) {
             connection.start()
         } else {
             connection.rejectOverCapacity()
         }
     }
 
-    /// Returns whether another connection may linger to drain its request body. If so, the connection must call
-    /// `releaseBodyDrainSlot` later.
+    /// Returns whether one more connection may stay open after its response to discard the rest of the request body. If
+    /// the result is true, the connection must call `releaseBodyDrainSlot` later.
     func tryAcquireBodyDrainSlot() -> Bool {
         guard bodyLingerCount < settings.maxBodyLingerConnections else { return false }
         bodyLingerCount += 1
@@ -110,7 +113,7 @@ public final class HTTPServer: @unchecked Sendable {
 
     func releaseBodyDrainSlot() { bodyLingerCount -= 1 }
 
-    func handleConnectionClosed(_ connection: ServerConnection) {
+    func removeClosedConnection(_ connection: ServerConnection) {
         connections[ObjectIdentifier(connection)] = nil
         guard connections.isEmpty, let onShutdownComplete else { return }
         self.onShutdownComplete = nil
@@ -133,7 +136,7 @@ public final class HTTPServer: @unchecked Sendable {
             guard isGranted else { return grant(false) }
             // The client disconnected while it waited, so release the reservation.
             guard !connection.isClosed else {
-                responseBudget.addUsage(-bytes)
+                responseBudget.adjustUsedBytes(by: -bytes)
                 return grant(false)
             }
             connection.reservedResponseBytes += bytes
@@ -148,16 +151,19 @@ public final class HTTPServer: @unchecked Sendable {
             || responseBudget.usedBytes + bytes <= settings.limits.maxBufferedResponseBytes
     }
 
-    /// Applies a change in a connection's share of the response budget, and grants the reservations that now fit.
+    /// Adds `bytes`, which may be negative, to the memory used by unsent responses. Then grants the waiting
+    /// reservations that fit.
     func adjustResponseBudget(by bytes: Int) {
         guard bytes != 0 else { return }
-        responseBudget.addUsage(bytes)
+        responseBudget.adjustUsedBytes(by: bytes)
         grantWaitingReservations()
     }
 
     private func grantWaitingReservations() {
         // During shutdown, all waiters time out immediately.
-        for (grant, isGranted) in responseBudget.resolveWaiters(at: isShuttingDown ? .distantFuture : scheduler.now) {
+        for (grant, isGranted) in responseBudget.takeGrantedOrExpiredWaiters(
+            at: isShuttingDown ? .distantFuture : scheduler.now)
+        {
             grant(isGranted)
         }
         guard responseBudget.isUnderPressure, budgetTimer == nil else { return }
@@ -169,10 +175,11 @@ public final class HTTPServer: @unchecked Sendable {
     }
 
     func dispatchRequest(_ request: Request, on connection: ServerConnection) {
-        // For most requests, hopping to the global pool and back costs more than handling them.
+        // Handle cheap requests on the event loop, because switching to the global thread pool and back would cost more
+        // than the request itself.
         Task.detached(executorPreference: runsInline(request) ? scheduler.taskExecutor : nil) { [scheduler, handler] in
             let response = await handler(request)
-            scheduler.execute { connection.respond(response) }
+            scheduler.execute { connection.respond(with: response) }
         }
     }
 }

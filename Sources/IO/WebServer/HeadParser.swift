@@ -15,23 +15,23 @@ struct HeadParser {
         let start = bytes.firstIndex { $0 != UInt8(ascii: "\r") && $0 != UInt8(ascii: "\n") } ?? bytes.endIndex
         guard start - bytes.startIndex <= 16 else { throw .malformed("too many empty lines before the request line") }
         let text = bytes[start...]
-        guard let end = endOfHead(text, from: max(start, bytes.startIndex + searchedBytes)) else {
+        guard let end = indexOfHeadTerminator(in: text, startingAt: max(start, bytes.startIndex + searchedBytes)) else {
             guard !Self.hasEmptyLine(text[max(start, bytes.startIndex + searchedBytes)...]) else {
                 throw .malformed("lines must end with CRLF")
             }
             searchedBytes = max(0, bytes.count - 3)
             // The last three bytes may belong to the terminating empty line, which does not count toward the limit.
-            try checkLength(text.dropLast(3))
+            try enforceSizeLimits(on: text.dropLast(3))
             return nil
         }
         searchedBytes = 0
         let head = text[..<end]
-        try checkLength(head)
-        return (try Self.parseHead(head, limits), end + 4 - bytes.startIndex)
+        try enforceSizeLimits(on: head)
+        return (try Self.parseHead(head, limits: limits), end + 4 - bytes.startIndex)
     }
 
     /// Returns the index of the CRLF CRLF that ends the head, or nil if there is none.
-    private func endOfHead(_ bytes: ArraySlice<UInt8>, from start: Int) -> Int? {
+    private func indexOfHeadTerminator(in bytes: ArraySlice<UInt8>, startingAt start: Int) -> Int? {
         bytes.withUnsafeBufferPointer { buffer in
             var index = start - bytes.startIndex
             while index + 3 < buffer.count {
@@ -48,13 +48,13 @@ struct HeadParser {
         }
     }
 
-    /// Returns whether `bytes` contain two consecutive LFs, which means that a client with bare LF line endings has
-    /// finished its head.
+    /// Returns whether `bytes` contain two consecutive LFs. This sequence ends the request head of a client that
+    /// wrongly uses LF instead of CRLF.
     private static func hasEmptyLine(_ bytes: ArraySlice<UInt8>) -> Bool {
         zip(bytes, bytes.dropFirst()).contains { $0 == 10 && $1 == 10 }
     }
 
-    private func checkLength(_ head: ArraySlice<UInt8>) throws(RequestFault) {
+    private func enforceSizeLimits(on head: ArraySlice<UInt8>) throws(RequestFault) {
         guard head.count > min(limits.headerBytes, limits.targetBytes) else { return }
         let line = head.firstIndex(of: UInt8(ascii: "\r")) ?? head.endIndex
         // Allow 64 bytes for the method and the version.
@@ -62,17 +62,16 @@ struct HeadParser {
         guard head.endIndex - line <= limits.headerBytes + 4 else { throw .headerTooLarge }
     }
 
-    private static func parseHead(_ head: ArraySlice<UInt8>, _ limits: ServerLimits) throws(RequestFault) -> RequestHead
-    {
+    private static func parseHead(_ head: ArraySlice<UInt8>, limits: ServerLimits) throws(RequestFault) -> RequestHead {
         var lines = Lines(remaining: head)
         guard let first = try lines.next() else { throw .malformed("the request line is missing") }
         let parts = first.split(separator: UInt8(ascii: " "), omittingEmptySubsequences: false)
         guard parts.count == 3 else { throw .malformed("the request line must have the form METHOD TARGET HTTP/1.1") }
-        guard parts[0].count <= 32, let method = HTTPRequest.Method(text(parts[0])) else {
+        guard parts[0].count <= 32, let method = HTTPRequest.Method(decodeUTF8(parts[0])) else {
             throw .malformed("the method contains invalid characters")
         }
         let isHTTP11: Bool
-        switch text(parts[2]) {
+        switch decodeUTF8(parts[2]) {
         case "HTTP/1.1": isHTTP11 = true
         case "HTTP/1.0": isHTTP11 = false
         default: throw .malformed("unsupported HTTP version; use HTTP/1.1 or HTTP/1.0")
@@ -86,9 +85,9 @@ struct HeadParser {
         while let line = try lines.next() {
             count += 1
             guard count <= limits.headerFields else { throw .headerTooLarge }
-            headers.append(try parseField(line))
+            headers.append(try parseHeaderField(line))
         }
-        let (target, host) = splitTarget(text(parts[1]))
+        let (target, host) = splitRequestTarget(decodeUTF8(parts[1]))
         var head = RequestHead(method, target, headers: headers)
         guard headers.count(where: { $0.name == RequestHead.hostField }) <= 1 else {
             throw .malformed("the request has more than one Host header")
@@ -106,12 +105,12 @@ struct HeadParser {
         return head
     }
 
-    private static func parseField(_ line: ArraySlice<UInt8>) throws(RequestFault) -> HTTPField {
+    private static func parseHeaderField(_ line: ArraySlice<UInt8>) throws(RequestFault) -> HTTPField {
         guard let colon = line.firstIndex(of: UInt8(ascii: ":")) else {
             throw .malformed("a header line has no colon")
         }
         // A field name is a token, so this also rejects whitespace before the colon and folded lines.
-        guard let name = HTTPField.Name(text(line[..<colon])) else {
+        guard let name = HTTPField.Name(decodeUTF8(line[..<colon])) else {
             throw .malformed("a header name contains invalid characters")
         }
         var value = line[(colon + 1)...]
@@ -120,7 +119,7 @@ struct HeadParser {
         guard value.allSatisfy({ $0 >= 0x20 && $0 != 0x7F || $0 == 0x09 }) else {
             throw .malformed("a header value contains control characters")
         }
-        return HTTPField(name: name, value: text(value))
+        return HTTPField(name: name, value: decodeUTF8(value))
     }
 
     private static func isKeepAlive(_ headers: HTTPFields, isHTTP11: Bool) -> Bool {
@@ -131,7 +130,7 @@ struct HeadParser {
     }
 
     /// Splits an absolute-form target, as sent by proxy clients, into the path and the host.
-    private static func splitTarget(_ text: String) -> (target: String, host: String?) {
+    private static func splitRequestTarget(_ text: String) -> (target: String, host: String?) {
         guard !text.hasPrefix("/"), let scheme = text.range(of: "://") else { return (text, nil) }
         let remaining = text[scheme.upperBound...]
         let end = remaining.firstIndex { $0 == "/" || $0 == "?" } ?? remaining.endIndex
@@ -139,8 +138,8 @@ struct HeadParser {
         return (path.hasPrefix("/") ? String(path) : "/" + path, String(remaining[..<end]))
     }
 
-    /// Returns whether `byte` is allowed in a Host header. Commas are not, because a proxy may have joined two Host
-    /// headers.
+    /// Returns whether `byte` is allowed in a Host header. A comma is rejected, because it can mean that a proxy joined
+    /// two Host headers.
     private static func isHostCharacter(_ byte: UInt8) -> Bool {
         switch byte {
         case 0x30...0x3A, 0x61...0x7A, 0x2D, 0x2E: true
@@ -153,7 +152,7 @@ struct HeadParser {
         }
     }
 
-    private static func text(_ bytes: ArraySlice<UInt8>) -> String { String(decoding: bytes, as: UTF8.self) }
+    private static func decodeUTF8(_ bytes: ArraySlice<UInt8>) -> String { String(decoding: bytes, as: UTF8.self) }
 
     /// Iterates over lines that end with CRLF, and rejects a bare CR or LF.
     private struct Lines {
@@ -178,6 +177,6 @@ struct HeadParser {
 }
 
 extension String {
-    /// Returns the range of the first occurrence of `other`.
-    fileprivate func range(of other: String) -> Range<String.Index>? { firstRange(of: other) }
+    /// Returns the range of the first occurrence of `substring`.
+    fileprivate func range(of substring: String) -> Range<String.Index>? { firstRange(of: substring) }
 }

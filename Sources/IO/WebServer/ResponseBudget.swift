@@ -19,7 +19,8 @@ struct ResponseBudget {
 
     init(limit: Int) { self.limit = limit }
 
-    /// Whether there are waiters or usage exceeds the limit. Clients that do not read are then disconnected.
+    /// Whether reservations are waiting or usage exceeds the limit. While this is true, the server disconnects clients
+    /// that have stopped reading their responses.
     var isUnderPressure: Bool { !waiters.isEmpty || usedBytes > limit }
 
     mutating func requestReservation(for bytes: Int, until: Instant, _ grant: @escaping Grant) {
@@ -27,11 +28,11 @@ struct ResponseBudget {
     }
 
     /// Adds `bytes` to the usage. A negative value releases memory.
-    mutating func addUsage(_ bytes: Int) { usedBytes += bytes }
+    mutating func adjustUsedBytes(by bytes: Int) { usedBytes += bytes }
 
-    /// Removes and returns the waiters that are granted or have timed out. A request larger than the limit is granted
-    /// when no memory is in use.
-    mutating func resolveWaiters(at now: Instant) -> [(grant: Grant, isGranted: Bool)] {
+    /// Removes and returns the waiting reservations that are granted or have timed out. A reservation larger than the
+    /// whole limit is granted once no memory is in use.
+    mutating func takeGrantedOrExpiredWaiters(at now: Instant) -> [(grant: Grant, isGranted: Bool)] {
         var decided: [(Grant, Bool)] = []
         while let first = waiters.first {
             let isGranted = usedBytes == 0 || usedBytes + first.bytes <= limit

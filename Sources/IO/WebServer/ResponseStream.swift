@@ -10,7 +10,8 @@ public final class ResponseStream: @unchecked Sendable {
     public var onCaughtUp: (@Sendable () -> Void)?
     /// Receives data from the client. The buffer is valid only during the call. If nil, the data is discarded.
     public var onReceive: (@Sendable (UnsafeRawBufferPointer) -> Void)?
-    /// Called once when the server shuts down, to allow a final message before `end`. If nil, the stream simply ends.
+    /// Called once when the server shuts down, just before the stream ends, so that the route can write a final
+    /// message. If nil, the stream ends without a message.
     public var onServerShutdown: (@Sendable () -> Void)?
 
     init(_ connection: ServerConnection) { self.connection = connection }
@@ -24,7 +25,7 @@ public final class ResponseStream: @unchecked Sendable {
     /// Closes the connection once all buffered data has been sent.
     public func end() { connection?.endStream() }
 
-    func handleStreamEnded() {
+    func detachAndNotifyEnd() {
         connection = nil
         let onEnd = onEnd
         (self.onEnd, onCaughtUp, onServerShutdown, onReceive) = (nil, nil, nil, nil)

@@ -34,7 +34,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         let since: Instant
         /// When data was last received.
         var lastReceivedAt: Instant
-        /// Whether the client had not finished sending its request, so that the longer body linger timeouts apply.
+        /// Whether the client was still sending its request body. If true, the longer `bodyLinger` and `maxBodyLinger`
+        /// timeouts apply.
         let isDrainingBody: Bool
     }
 
@@ -56,9 +57,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private var hasSentEarlyResponse = false
     /// Whether the connection was evicted, so that the current response is its last.
     private var isEvicted = false
-    /// This connection's share of the server's response budget.
+    /// The bytes that this connection has reserved from the server's memory budget for responses.
     var reservedResponseBytes = 0
-    /// The number of unsent response bytes when the client last made progress, and when that was observed.
+    /// The number of unsent response bytes, and the time since which that number has not changed. Nil until
+    /// `closeIfStalled` first checks the current response.
     private var progress: (left: Int, since: Instant)?
 
     init(_ stream: any ByteStream, from host: String?, server: HTTPServer) {
@@ -105,7 +107,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     /// Discards the request body to free memory for another client. The error response is sent once the rest of the
     /// body has arrived.
-    func dropBody() {
+    func discardRequestBody() {
         guard case .body(let head, var body) = state else { return }
         body.isDropped = true
         state = .body(head, body)
@@ -145,7 +147,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     func didDrain() {
         switch state {
         case .writing(let isLast, let hasUnreadRequest):
-            handleResponseSent(isLast: isLast, hasUnreadRequest: hasUnreadRequest)
+            closeOrAwaitNextRequest(isLastResponse: isLast, hasUnreadRequest: hasUnreadRequest)
         case .streaming(let stream):
             clock.enter(.streaming, at: now)
             stream.onCaughtUp?()
@@ -161,8 +163,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         do throws(RequestFault) {
             while true {
                 switch state {
-                case .head: guard try readHead() else { return scheduleTimeoutCheck() }
-                case .body: guard try readBody() else { return scheduleTimeoutCheck() }
+                case .head: guard try tryParseCompleteHead() else { return scheduleTimeoutCheck() }
+                case .body: guard try tryParseBodyAndDispatchRequest() else { return scheduleTimeoutCheck() }
                 case .handling, .writing:
                     scheduleTimeoutCheck()
                     // Stop reading if the client pipelines too far ahead, to apply backpressure.
@@ -177,7 +179,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     }
 
     /// Parses the request head, and returns whether it is complete.
-    private func readHead() throws(RequestFault) -> Bool {
+    private func tryParseCompleteHead() throws(RequestFault) -> Bool {
         guard !input.isEmpty else { return false }
         if clock.phase == .idle { clock.enter(.head, at: now) }
         guard let (head, length) = try headParser.parse(input) else { return false }
@@ -191,9 +193,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         return true
     }
 
-    private func readBody() throws(RequestFault) -> Bool {
+    private func tryParseBodyAndDispatchRequest() throws(RequestFault) -> Bool {
         guard case .body(let head, var body) = state else { return false }
-        // Keep the body uniquely referenced, or each append would copy the whole buffer.
+        // Clear the state so that `body` is the only reference to its buffer. Otherwise each append would copy the
+        // whole buffer.
         state = .closed
         do throws(RequestFault) {
             try body.parse(&input)
@@ -201,14 +204,15 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             state = .head
             throw error
         }
-        // Reserve memory as the data arrives, because declaring a large body costs a client nothing.
-        if !body.isDropped, !server.admission.reserveBodyBytes(body.count, for: self) { body.isDropped = true }
+        // Reserve memory only for the bytes received, because a client could otherwise exhaust the budget just by
+        // declaring a large body.
+        if !body.isDropped, !server.admission.tryReserveBodyBytes(body.count, for: self) { body.isDropped = true }
         guard body.isDone else {
-            clock.recordBodyProgress(to: body.count)
+            clock.recordBodyProgress(receivedBytes: body.count)
             state = .body(head, body)
             return false
         }
-        server.admission.releaseBodyBytes(self)
+        server.admission.releaseBodyBytes(of: self)
         clock.enter(.handling, at: now)
         keepAliveIntervals = 0
         let client = ClientPresence(host: host) { [self, server] bytes, grant in
@@ -216,7 +220,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
         state = .handling(head, client)
         if body.isDropped {
-            respond(server.faultResponse(.bodyBudgetExhausted))
+            respond(with: server.faultResponse(.bodyBudgetExhausted))
         } else {
             server.dispatchRequest(Request(head, body: body.body, client: client), on: self)
         }
@@ -225,61 +229,64 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     // MARK: Responses
 
-    func respond(_ response: Response) {
+    func respond(with response: Response) {
         // The client may have disconnected while the request was being handled.
         guard case .handling(let head, let client) = state else { return setReservedResponseBytes(0) }
         if hasSentEarlyResponse {
             return finishEarlyResponse(response, for: head, fallback: client.earlyResponse?.response)
         }
-        if let begin = response.stream, head.method != .head { return beginStream(response, begin) }
+        if let producer = response.stream, head.method != .head { return beginStreaming(response, producer: producer) }
         let isLast = !head.isKeepAlive || isClosing
         var response = response
         if head.method == .get, reservedResponseBytes == 0, !server.canBufferResponse(response.body.count) {
             response = server.faultResponse(.responseBudgetExhausted)
         }
         write(
-            response, hasBody: head.method != .head, isLast ? .close : head.isHTTP10 ? .explicitKeepAlive : .keepAlive)
+            response, includingBody: head.method != .head,
+            disposition: isLast ? .close : head.isHTTP10 ? .explicitKeepAlive : .keepAlive)
     }
 
     /// Sends an error response for a request that cannot reach a route, and closes the connection.
     private func respondAndClose(with response: Response) {
-        server.admission.releaseBodyBytes(self)
-        write(response, hasBody: true, .close, hasUnreadRequest: true)
+        server.admission.releaseBodyBytes(of: self)
+        write(response, includingBody: true, disposition: .close, hasUnreadRequest: true)
     }
 
     private func write(
-        _ response: Response, hasBody: Bool, _ disposition: Response.ConnectionDisposition,
+        _ response: Response, includingBody: Bool, disposition: Response.ConnectionDisposition,
         hasUnreadRequest: Bool = false
     ) {
         let mayHaveBody = response.status.code != 204 && response.status.code != 304 && response.stream == nil
         var bytes = response.encodedHead(
-            mayHaveBody ? .length(response.body.count) : .none, disposition, date: server.currentDate)
-        if hasBody, response.body.count <= 64 << 10 {
+            framing: mayHaveBody ? .length(response.body.count) : .none, disposition: disposition,
+            date: server.currentDate)
+        if includingBody, response.body.count <= 64 << 10 {
             bytes += response.body
             stream.write(bytes)
         } else {
             stream.write(bytes)
-            if hasBody { stream.write(response.body) }
+            if includingBody { stream.write(response.body) }
         }
         let isLast = if case .close = disposition { true } else { false }
-        handleResponseQueued(hasBody ? response.body.count : 0, isLast: isLast, hasUnreadRequest: hasUnreadRequest)
+        waitForResponseToDrain(
+            bodyBytes: includingBody ? response.body.count : 0, isLastResponse: isLast,
+            hasUnreadRequest: hasUnreadRequest)
     }
 
-    /// Moves on to the next request if the response has been sent, and otherwise waits for it to drain.
-    ///
-    /// - Parameter bytes: The size of the response body.
-    private func handleResponseQueued(_ bytes: Int, isLast: Bool, hasUnreadRequest: Bool = false) {
+    /// Finishes the response if it has been sent completely, and otherwise waits until the socket has accepted the
+    /// rest. A large body counts toward the server's response memory budget during the wait.
+    private func waitForResponseToDrain(bodyBytes bytes: Int, isLastResponse: Bool, hasUnreadRequest: Bool = false) {
         guard stream.queuedBytes > 0 else {
-            return handleResponseSent(isLast: isLast, hasUnreadRequest: hasUnreadRequest)
+            return closeOrAwaitNextRequest(isLastResponse: isLastResponse, hasUnreadRequest: hasUnreadRequest)
         }
-        state = .writing(isLast: isLast, hasUnreadRequest: hasUnreadRequest)
+        state = .writing(isLast: isLastResponse, hasUnreadRequest: hasUnreadRequest)
         clock.enter(.writing(stream.queuedBytes), at: now)
         scheduleTimeoutCheck()
         setReservedResponseBytes(bytes > server.settings.limits.smallBodyBytes ? bytes : 0)
     }
 
-    /// Starts the early response, or sends a space, when the route is still running and the client has received nothing
-    /// for a while.
+    /// Keeps proxies from timing out while a route is still running. If the route allows an early response, sends the
+    /// response head once, and then one space per call.
     private func sendKeepAlivePadding() {
         keepAliveIntervals += 1
         clock.enter(.handling, at: now)
@@ -294,15 +301,16 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             let isLast = !head.isKeepAlive || head.isHTTP10
             stream.write(
                 earlyResponse.response.encodedHead(
-                    head.isHTTP10 ? .none : .chunks, isLast ? .close : .keepAlive, date: server.currentDate))
+                    framing: head.isHTTP10 ? .none : .chunks, disposition: isLast ? .close : .keepAlive,
+                    date: server.currentDate))
         }
         stream.write(Array((head.isHTTP10 ? " " : "1\r\n \r\n").utf8))
     }
 
     /// Sends the body of a response whose head was sent early.
-    private func finishEarlyResponse(_ response: Response, for head: RequestHead, fallback other: Response?) {
+    private func finishEarlyResponse(_ response: Response, for head: RequestHead, fallback: Response?) {
         hasSentEarlyResponse = false
-        let body = response.status.kind == .successful ? response.body : other?.body ?? []
+        let body = response.status.kind == .successful ? response.body : fallback?.body ?? []
         guard !body.isEmpty, reservedResponseBytes > 0 || server.canBufferResponse(body.count) else {
             // The status has already been sent, so an incomplete response is the only way to signal the failure.
             setReservedResponseBytes(0)
@@ -315,7 +323,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             stream.write(body)
             stream.write(Array("\r\n0\r\n\r\n".utf8))
         }
-        handleResponseQueued(body.count, isLast: !head.isKeepAlive || head.isHTTP10 || isClosing)
+        waitForResponseToDrain(bodyBytes: body.count, isLastResponse: !head.isKeepAlive || head.isHTTP10 || isClosing)
     }
 
     private func setReservedResponseBytes(_ bytes: Int) {
@@ -325,15 +333,15 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         server.adjustResponseBudget(by: change)
     }
 
-    /// Closes the connection if the client has stopped reading a large response. Called while the response budget is
-    /// under pressure.
+    /// Closes the connection if the client has stopped reading a large response. Called only while the server is short
+    /// of memory for responses.
     func closeIfStalled() {
         guard case .writing = state, reservedResponseBytes > 0 else { return }
         if progress?.left != stream.queuedBytes { progress = (stream.queuedBytes, now) }
         if let since = progress?.since, now - since >= server.settings.stallTimeout { close() }
     }
 
-    private func beginStream(_ response: Response, _ begin: @Sendable (ResponseStream) -> Void) {
+    private func beginStreaming(_ response: Response, producer: @Sendable (ResponseStream) -> Void) {
         guard !hasClientFinished, !isEvicted else { return close() }
         let handle = ResponseStream(self)
         setReservedResponseBytes(0)
@@ -346,10 +354,11 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         // Keep reading to detect when the client disconnects.
         stream.setReading(true)
         let disposition: Response.ConnectionDisposition = response.status == .switchingProtocols ? .upgrade : .close
-        writeStreamBytes(response.encodedHead(.none, disposition, date: server.currentDate) + response.body)
-        begin(handle)
+        writeStreamBytes(
+            response.encodedHead(framing: .none, disposition: disposition, date: server.currentDate) + response.body)
+        producer(handle)
         if !early.isEmpty { early.withUnsafeBytes { handle.onReceive?($0) } }
-        if server.isShuttingDown { handleServerShutdown() }
+        if server.isShuttingDown { prepareForServerShutdown() }
     }
 
     var hasQueuedBytes: Bool { stream.queuedBytes > 0 }
@@ -358,7 +367,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         guard case .streaming = state else { return }
         let wasBehind = hasQueuedBytes
         stream.write(bytes)
-        // Start the timeout at the first unsent byte. The client must catch up within the time allowed for a response.
+        // Start the slow-reader timeout when the client first falls behind. The client then has as much time to catch
+        // up as it would have to read a normal response.
         guard hasQueuedBytes, !wasBehind else { return }
         clock.enter(.writing(stream.queuedBytes), at: now)
         scheduleTimeoutCheck()
@@ -367,15 +377,15 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     func endStream() {
         guard case .streaming(let handle) = state else { return }
         state = .writing(isLast: true)
-        handle.handleStreamEnded()
-        guard hasQueuedBytes else { return handleResponseSent(isLast: true) }
+        handle.detachAndNotifyEnd()
+        guard hasQueuedBytes else { return closeOrAwaitNextRequest(isLastResponse: true) }
         clock.enter(.writing(stream.queuedBytes), at: now)
         scheduleTimeoutCheck()
     }
 
-    private func handleResponseSent(isLast: Bool, hasUnreadRequest: Bool = false) {
+    private func closeOrAwaitNextRequest(isLastResponse: Bool, hasUnreadRequest: Bool = false) {
         setReservedResponseBytes(0)
-        guard !isLast else { return beginLingeringClose(hasUnreadRequest: hasUnreadRequest) }
+        guard !isLastResponse else { return beginLingeringClose(hasUnreadRequest: hasUnreadRequest) }
         state = .head
         clock.enter(input.isEmpty ? .idle : .head, at: now)
         stream.setReading(true)
@@ -402,10 +412,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         server.admission.remove(self)
         stream.finishWriting()
         stream.setReading(true)
-        checkLingerTimeout()
+        closeWhenLingerTimeoutExpires()
     }
 
-    private func checkLingerTimeout() {
+    private func closeWhenLingerTimeoutExpires() {
         guard case .lingering(let lingerState) = state else { return }
         let settings = server.settings
         let end =
@@ -414,7 +424,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             : lingerState.since + settings.linger
         guard end > now else { return close() }
         timer?.cancel()
-        timer = server.scheduler.schedule(after: end - now) { [self] in checkLingerTimeout() }
+        timer = server.scheduler.schedule(after: end - now) { [self] in closeWhenLingerTimeoutExpires() }
     }
 
     private func close() {
@@ -427,18 +437,18 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         case .closed: return
         case .lingering(let lingerState): if lingerState.isDrainingBody { server.releaseBodyDrainSlot() }
         case .handling(_, let client): client.markDisconnected()
-        case .streaming(let handle): handle.handleStreamEnded()
+        case .streaming(let handle): handle.detachAndNotifyEnd()
         case .head, .body, .writing: break
         }
         server.admission.remove(self)
         stream.close()
         // A route that is still running may be using its reserved memory, so the reservation lasts until it responds.
         if case .handling = last {} else { setReservedResponseBytes(0) }
-        server.handleConnectionClosed(self)
+        server.removeClosedConnection(self)
     }
 
-    /// Closes an idle connection, and ends long polls and streams, because the server is shutting down.
-    func handleServerShutdown() {
+    /// Closes the connection if it is idle, and ends a long poll or stream, because the server is shutting down.
+    func prepareForServerShutdown() {
         switch state {
         case .head where input.isEmpty: beginLingeringClose()
         case .handling(_, let client): client.markDisconnected()
@@ -448,15 +458,15 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
                 shutdownHandler()
             }
             endStream()
-        case .lingering: checkLingerTimeout()
+        case .lingering: closeWhenLingerTimeoutExpires()
         case .head, .body, .writing, .closed: break
         }
     }
 
     // MARK: Timeouts
 
-    /// Ensures that the timer fires no later than the current deadline. An earlier timer is kept and rescheduled when
-    /// it fires, so most requests do not set a timer.
+    /// Schedules a timeout check for the current deadline, unless an earlier check is already scheduled. An earlier
+    /// check reschedules itself, so most requests need no new timer.
     private func scheduleTimeoutCheck() {
         switch state {
         case .closed, .lingering: return
@@ -469,11 +479,11 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         timer = server.scheduler.schedule(after: deadline - now) { [self] in
             timer = nil
             timerDue = nil
-            checkTimeouts()
+            enforceExpiredTimeout()
         }
     }
 
-    private func checkTimeouts() {
+    private func enforceExpiredTimeout() {
         switch clock.expiredTimeout(at: now) {
         case nil: scheduleTimeoutCheck()
         case .idle: beginLingeringClose()

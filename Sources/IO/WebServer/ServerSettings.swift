@@ -5,10 +5,11 @@ import ApusPrimitives
 /// Transferring a request body or a response may take `transferGrace` plus the time for its bytes at `minimumRate`. A
 /// fixed deadline would abort large bodies, and a pure rate limit would abort transfers that stall briefly.
 public struct ServerSettings: Sendable {
-    /// The maximum number of concurrent connections. A further connection gets a 503 and is closed, unless another one
-    /// can be evicted (see `AdmissionControl`).
+    /// The maximum number of concurrent connections. At the limit, a new connection gets a 503 and is closed, unless an
+    /// existing connection can be evicted (see `AdmissionControl`).
     public var connections = 4096
-    /// How long a connection must be idle before it can be evicted. Before that, its request may still be in transit.
+    /// How long a connection must be idle before it can be evicted. A connection that has been idle for less time may
+    /// have a request in transit.
     public var minIdleBeforeEviction: Duration = .milliseconds(250)
     /// The minimum time between two scans for connections to evict.
     var evictionScanInterval: Duration = .milliseconds(250)
@@ -19,24 +20,25 @@ public struct ServerSettings: Sendable {
     public var transferGrace: Duration = .seconds(30)
     /// The minimum transfer rate, in bytes per second.
     public var minimumRate = 16 << 10
-    /// The time without output after which a pending response is started early, if its route allows that, or continued
-    /// with a space. Many proxies time out after 50 or 60 seconds of silence, and some after 30.
+    /// The interval at which the server sends keep-alive bytes while a slow route is running, if the route allows an
+    /// early response. Many proxies time out after 50 or 60 seconds of silence, and some after 30.
     public var keepAliveInterval: Duration = .seconds(15)
     /// How long the server waits for the client to close after the last response, discarding any input. Closing
     /// immediately could reset the connection, and the client would never see the response.
     public var linger: Duration = .seconds(1)
-    /// The idle timeout while lingering for a client that is still sending its request. Such a client reads the
-    /// response only afterwards.
+    /// The idle timeout for a client that is still sending its request body after the server has responded. The server
+    /// keeps reading, because such a client reads the response only after it has sent the whole body.
     public var bodyLinger: Duration = .seconds(5)
-    /// The maximum total time for which such a client may continue to send.
+    /// The maximum total time for which a client may keep sending its request body after the server has responded.
     public var maxBodyLinger: Duration = .seconds(300)
-    /// The maximum number of connections that linger for a request body, since they do not count toward `connections`.
-    /// Others get only `linger`.
+    /// The maximum number of connections that stay open after their response to discard the rest of a request body.
+    /// They need their own limit, because they do not count toward `connections`. Further connections are closed after
+    /// `linger`.
     public var maxBodyLingerConnections = 100
     /// How long a large response waits for memory (see `ServerLimits.responseBudgetBytes`).
     public var responseBudgetTimeout: Duration = .seconds(30)
-    /// How long a client may go without reading its response before it is disconnected. Applies only while the response
-    /// budget is exhausted.
+    /// How long a client may go without reading its response before it is disconnected. Applies only while the server
+    /// is short of memory for responses.
     public var stallTimeout: Duration = .seconds(15)
     public var limits = ServerLimits()
 

@@ -22,7 +22,7 @@ public struct WebSocketParser: Sendable {
     public static let limit = 4096
 
     private var input: [UInt8] = []
-    /// The fragments received so far of an incomplete text message.
+    /// The bytes received so far of a fragmented text message. Nil if no fragmented message is in progress.
     private var text: [UInt8]?
 
     public init() {}
@@ -32,7 +32,7 @@ public struct WebSocketParser: Sendable {
         input.append(contentsOf: bytes)
         var messages: [Message] = []
         while let frame = try nextFrame() {
-            if let message = try message(of: frame) { messages.append(message) }
+            if let message = try assembleMessage(from: frame) { messages.append(message) }
         }
         return messages
     }
@@ -65,7 +65,7 @@ public struct WebSocketParser: Sendable {
         return frame
     }
 
-    private mutating func message(of frame: Frame) throws(Violation) -> Message? {
+    private mutating func assembleMessage(from frame: Frame) throws(Violation) -> Message? {
         switch frame.opcode {
         case 0, 1:
             guard (frame.opcode == 0) == (text != nil) else { throw .protocolError }
@@ -88,12 +88,14 @@ public struct WebSocketParser: Sendable {
 
 /// Encodes the frames that the server sends. They are never masked or fragmented.
 public enum WebSocketFrame {
-    public static func text(_ payload: some Collection<UInt8>) -> [UInt8] { encodeFrame(1, payload) }
-    public static func ping() -> [UInt8] { encodeFrame(9, []) }
-    public static func pong(_ payload: [UInt8]) -> [UInt8] { encodeFrame(10, payload) }
-    public static func close(_ code: UInt16) -> [UInt8] { encodeFrame(8, [UInt8(code >> 8), UInt8(code & 0xFF)]) }
+    public static func text(_ payload: some Collection<UInt8>) -> [UInt8] { encodeFrame(opcode: 1, payload: payload) }
+    public static func ping() -> [UInt8] { encodeFrame(opcode: 9, payload: []) }
+    public static func pong(_ payload: [UInt8]) -> [UInt8] { encodeFrame(opcode: 10, payload: payload) }
+    public static func close(statusCode code: UInt16) -> [UInt8] {
+        encodeFrame(opcode: 8, payload: [UInt8(code >> 8), UInt8(code & 0xFF)])
+    }
 
-    private static func encodeFrame(_ opcode: UInt8, _ payload: some Collection<UInt8>) -> [UInt8] {
+    private static func encodeFrame(opcode: UInt8, payload: some Collection<UInt8>) -> [UInt8] {
         let count = payload.count
         var bytes: [UInt8] = [0x80 | opcode]
         bytes.reserveCapacity(count + 10)

@@ -5,7 +5,8 @@ public import ApusTaskLedger
 /// The body of the 202 response to `POST /api/tasks`.
 public struct AcceptedDocument: Hashable, Sendable, Decodable {
     public struct Durability: Hashable, Sendable, Decodable {
-        /// The durability level: `replicated`, `degraded` or `local`.
+        /// How the task is stored: `replicated` (on all replicas), `degraded` (on fewer replicas than configured) or
+        /// `local` (the cluster is configured for one replica).
         public var level: String
         /// The nodes that store the task, starting with the owner.
         public var holders: [String]
@@ -51,16 +52,16 @@ public struct AcceptedDocument: Hashable, Sendable, Decodable {
 
 extension AcceptedDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.status, status)
-            object.put(.taskType, taskType)
-            object.put(.queue, queue)
-            object.put(.priority, priority)
-            object.put(.node, node)
-            object.put(.durability, durability)
-            object.put(.createdAt, createdAt)
-            if let isCoalesced { object.put(.isCoalesced, isCoalesced) }
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.status, status)
+            object.writeMember(.taskType, taskType)
+            object.writeMember(.queue, queue)
+            object.writeMember(.priority, priority)
+            object.writeMember(.node, node)
+            object.writeMember(.durability, durability)
+            object.writeMember(.createdAt, createdAt)
+            if let isCoalesced { object.writeMember(.isCoalesced, isCoalesced) }
         }
     }
 }
@@ -69,9 +70,9 @@ extension AcceptedDocument.Durability: JSONWritable {
     private enum CodingKeys: String, CodingKey { case level, holders }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.level, level)
-            object.put(.holders, holders)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.level, level)
+            object.writeMember(.holders, holders)
         }
     }
 }

@@ -24,11 +24,11 @@ public struct BatchDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.accepted, accepted)
-            object.put(.rejected, rejected)
-            object.put(.durability, durability)
-            object.put(.results, results)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.accepted, accepted)
+            object.writeMember(.rejected, rejected)
+            object.writeMember(.durability, durability)
+            object.writeMember(.results, results)
         }
     }
 }
@@ -46,10 +46,10 @@ extension BatchDocument.Result: Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
+        json.writeObject(keyedBy: CodingKeys.self) { object in
             switch self {
-            case .accepted(let id): object.put(.id, id)
-            case .rejected(let problem): object.put(.error, problem)
+            case .accepted(let id): object.writeMember(.id, id)
+            case .rejected(let problem): object.writeMember(.error, problem)
             }
         }
     }
@@ -62,7 +62,7 @@ extension Schemas {
             nullable(stringEnum(["replicated", "degraded", "local"])),
             "The lowest durability level among the accepted tasks."),
         "results": array([
-            "oneOf": [object(["id": uuid]), object(["error": reference("Problem")])],
+            "oneOf": [object(["id": uuid]), object(["error": reference(toSchema: "Problem")])],
             "description": "One entry per task, in request order. Error pointers are relative to the task.",
         ]),
     ])

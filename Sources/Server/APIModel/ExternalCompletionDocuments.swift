@@ -5,7 +5,7 @@ extension TaskDocument {
     /// A task's deduplication key, and the number of submissions whose payloads were merged into the task.
     public struct Unique: Hashable, Sendable, Decodable, JSONWritable {
         public var key: String
-        /// How a duplicate submission is merged: `keep`, `replace` or `append`.
+        /// What happens to the task's payload when a duplicate is submitted: `keep`, `replace` or `append`.
         public var onRepeat: String
         public var requests: Int
 
@@ -22,10 +22,10 @@ extension TaskDocument {
         }
 
         public func write(to json: inout JSONWriter) {
-            json.writeObject(CodingKeys.self) { object in
-                object.put(.key, key)
-                object.put(.onRepeat, onRepeat)
-                object.put(.requests, requests)
+            json.writeObject(keyedBy: CodingKeys.self) { object in
+                object.writeMember(.key, key)
+                object.writeMember(.onRepeat, onRepeat)
+                object.writeMember(.requests, requests)
             }
         }
     }
@@ -82,9 +82,9 @@ public struct ParentPageDocument: Sendable, JSONWritable {
             if !parent.ref.isEmpty { document.ref = parent.ref }
             return document
         }
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.parents, parents)
-            object.put(.next, page.next)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.parents, parents)
+            object.writeMember(.next, page.next)
         }
     }
 }

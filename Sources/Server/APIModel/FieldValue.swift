@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// A type that a `Field` can hold.
+/// A type that can be the value of a `@Field` property in a response document.
 public protocol FieldValue: Sendable, Codable, JSONWritable {
     /// The JSON Schema of the type's values, excluding nil.
     static var schema: JSONValue { get }
-    /// The value of a member that is missing from the JSON. Nil if the member is required.
+    /// The value to use if the JSON object has no member for the field. Nil if the member is required.
     static var valueIfMissing: Self? { get }
     var isNil: Bool { get }
 }
@@ -17,7 +17,8 @@ extension FieldValue {
 }
 
 extension FieldValue where Self: BinaryInteger {
-    /// The schema of a non-negative integer. No response has negative integers.
+    /// The schema of a non-negative integer. Signed integer types use this schema as well, because no response contains
+    /// negative integers.
     public static var schema: JSONValue { Schemas.count }
 }
 

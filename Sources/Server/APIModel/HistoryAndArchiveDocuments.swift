@@ -9,6 +9,8 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
     private let report: HistoryReport
     private let showsErrors: Bool
 
+    /// Creates the response for a history query.
+    ///
     /// - Parameter showsErrors: Whether to include error groups, whose causes contain text from user code.
     public init(_ report: HistoryReport, for query: HistoryQuery, showsErrors: Bool) {
         self.query = query
@@ -21,11 +23,12 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
         let rows = report.sums.rows.map { row in
             OrderedObject(
                 [("at", row.at)]
-                    + Self.statsMembers(row.stats, waiting: row.waiting, includesQueueStats: includesQueueStats))
+                    + Self.jsonMembers(
+                        for: row.stats, meanWaitingTasks: row.waiting, includesQueueStats: includesQueueStats))
         }
         let totals = report.sums.totals.sorted { $0.key < $1.key }.map { name, total in
-            let stats = Self.statsMembers(
-                total.stats, waiting: report.sums.meanWaitingTaskCount(of: total),
+            let stats = Self.jsonMembers(
+                for: total.stats, meanWaitingTasks: report.sums.meanWaitingTaskCount(of: total),
                 includesQueueStats: includesQueueStats && query.by == .queue)
             return OrderedObject([("name", name)] + stats + [("worst_at", total.worstAt)])
         }
@@ -38,10 +41,11 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
         ]).write(to: &json)
     }
 
-    /// Returns the JSON members for one row or total.
+    /// Returns the JSON members for the statistics of one time interval or one total.
     ///
-    /// - Parameter includesQueueStats: Whether to fill in `waiting` and `paused`, which are not recorded per task type.
-    private static func statsMembers(_ stats: HistoryStats, waiting: Double?, includesQueueStats: Bool)
+    /// - Parameter includesQueueStats: Whether to fill in the members `waiting` and `paused`, which are recorded per
+    ///   queue but not per task type.
+    private static func jsonMembers(for stats: HistoryStats, meanWaitingTasks: Double?, includesQueueStats: Bool)
         -> [OrderedObject.Member]
     {
         let hasWaited = stats.longestWait > .zero || stats.waits.total > 0
@@ -51,7 +55,7 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
             ("failed_attempts", stats.failedAttempts), ("timed_out", stats.timedOut), ("cut_off", stats.interrupted),
         ]
         let measures: [(String, Double?)] = [
-            ("waiting", includesQueueStats ? waiting.map { ($0 * 100).rounded() / 100 } : nil),
+            ("waiting", includesQueueStats ? meanWaitingTasks.map { ($0 * 100).rounded() / 100 } : nil),
             ("longest_wait", hasWaited ? stats.longestWait.secondsValue : nil),
             ("wait_p50", stats.waits.quantile(0.5)?.secondsValue),
             ("wait_p95", stats.waits.quantile(0.95)?.secondsValue),
@@ -62,11 +66,12 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
         return counts + measures.map { ($0.0, $0.1) } + [("paused", isPaused)]
     }
 
-    private static func jsonObject(for mark: HistoryAnnotation) -> OrderedObject {
-        let version: String? = mark.kind == .deploy ? mark.key : nil
-        let types: [String]? = mark.kind == .deploy ? mark.taskTypes : nil
+    private static func jsonObject(for annotation: HistoryAnnotation) -> OrderedObject {
+        let version: String? = annotation.kind == .deploy ? annotation.key : nil
+        let types: [String]? = annotation.kind == .deploy ? annotation.taskTypes : nil
         return OrderedObject([
-            ("at", mark.at), ("kind", mark.kind.name), ("text", mark.text), ("version", version), ("task_types", types),
+            ("at", annotation.at), ("kind", annotation.kind.name), ("text", annotation.text), ("version", version),
+            ("task_types", types),
         ])
     }
 
@@ -144,10 +149,10 @@ extension Schemas {
     package static let metricsHistory = object([
         "from": time, "until": time, "step": described(count, "Seconds per row."), "known_since": nullable(time),
         "rows": described(
-            array(historyStatsObject(adding: ["at": time])),
+            array(historyStatsSchema(adding: ["at": time])),
             "One row per interval, oldest first. Intervals without data are omitted."),
         "totals": array(
-            historyStatsObject(adding: [
+            historyStatsSchema(adding: [
                 "name": string,
                 "worst_at": described(
                     nullable(time), "The time interval with the highest p95 run time on any node."),
@@ -178,8 +183,8 @@ extension Schemas {
         "paused": described(nullable(boolean), "Whether a queue was paused. Not available by task type."),
     ]
 
-    private static func historyStatsObject(adding more: [String: JSONValue]) -> JSONValue {
-        object(historyStats.merging(more) { first, _ in first })
+    private static func historyStatsSchema(adding extraProperties: [String: JSONValue]) -> JSONValue {
+        object(historyStats.merging(extraProperties) { first, _ in first })
     }
 
     package static let archivePage = object([

@@ -66,7 +66,8 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     public init(integerLiteral value: Int64) { self = .integer(value) }
     public init(booleanLiteral value: Bool) { self = .bool(value) }
 
-    // The collection literals are not inlined, because the schemas have hundreds of them, which would slow the build.
+    // The array and dictionary literal initializers are not inlined, because the schemas call them hundreds of times
+    // and inlining would slow the build.
     @inline(never) public init(arrayLiteral elements: JSONValue...) { self = .array(elements) }
 
     /// Creates an object. If a key appears twice, the last value wins.
@@ -83,6 +84,6 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
 extension SingleValueDecodingContainer {
     /// Decodes the value as `type`, or returns nil if the value has a different type.
     fileprivate func decodeIfPossible<Value: Decodable>(as type: Value.Type) -> Value? {
-        try? decode(type)  // Dropped: a failure only means a different type.
+        try? decode(type)  // Dropped: the type mismatch error, which nil represents.
     }
 }

@@ -17,10 +17,10 @@ public struct LeasesDocument: Sendable, JSONWritable {
     private enum CodingKeys: String, CodingKey { case leases, stop, outcomes }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.leases, tasks.map(LeaseDocument.init))
-            object.put(.stop, stopped.map(StoppedLeaseDocument.init))
-            object.put(.outcomes, verdicts)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.leases, tasks.map(LeaseDocument.init))
+            object.writeMember(.stop, stopped.map(StoppedLeaseDocument.init))
+            object.writeMember(.outcomes, verdicts)
         }
     }
 }
@@ -34,9 +34,9 @@ private struct LeaseDocument: JSONWritable {
     private enum CodingKeys: String, CodingKey { case lease, task }
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.lease, task.lease.description)
-            object.put(.task, LeasedTaskDocument(task: task))
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.lease, task.lease.description)
+            object.writeMember(.task, LeasedTaskDocument(task: task))
         }
     }
 }
@@ -55,24 +55,26 @@ private struct LeasedTaskDocument: JSONWritable {
 
     func write(to json: inout JSONWriter) {
         let (spec, attempt) = (task.spec, task.lease.attempt)
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, attempt.id)
-            object.put(.taskType, spec.type)
-            object.put(.queue, spec.queue)
-            object.put(.priority, Int(spec.priority.rawValue))
-            object.put(.payload, RawJSON(spec.payload))
-            object.put(.run, attempt.token.run)
-            object.put(.attempt, attempt.token.attempt)
-            object.put(.token, attempt.token.description)
-            object.put(.timeout, Double(spec.timeout) / 1000)
-            object.put(.metadata, spec.labels)
-            object.put(.createdAt, attempt.id.createdAt)
-            object.put(.submittedBy, spec.submittedBy)
-            object.put(.parents, TaskDocument.Parent.list(from: spec.dependencies.parents, task.parents))
-            object.put(.checkpoint, task.checkpoint.isEmpty ? nil : RawJSON(task.checkpoint))
-            if !task.awaited.isEmpty { object.put(.awaited, task.awaited.map { TaskDocument.Parent($0) }) }
-            if spec.hasPagedParents { object.put(.hasPagedParents, true) }
-            object.put(.isLastAttempt, task.isLastAttempt)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, attempt.id)
+            object.writeMember(.taskType, spec.type)
+            object.writeMember(.queue, spec.queue)
+            object.writeMember(.priority, Int(spec.priority.rawValue))
+            object.writeMember(.payload, RawJSON(spec.payload))
+            object.writeMember(.run, attempt.token.run)
+            object.writeMember(.attempt, attempt.token.attempt)
+            object.writeMember(.token, attempt.token.description)
+            object.writeMember(.timeout, Double(spec.timeout) / 1000)
+            object.writeMember(.metadata, spec.labels)
+            object.writeMember(.createdAt, attempt.id.createdAt)
+            object.writeMember(.submittedBy, spec.submittedBy)
+            object.writeMember(
+                .parents, TaskDocument.Parent.makeDependencyList(ids: spec.dependencies.parents, outcomes: task.parents)
+            )
+            object.writeMember(.checkpoint, task.checkpoint.isEmpty ? nil : RawJSON(task.checkpoint))
+            if !task.awaited.isEmpty { object.writeMember(.awaited, task.awaited.map { TaskDocument.Parent($0) }) }
+            if spec.hasPagedParents { object.writeMember(.hasPagedParents, true) }
+            object.writeMember(.isLastAttempt, task.isLastAttempt)
         }
     }
 }
@@ -85,9 +87,9 @@ private struct StoppedLeaseDocument: JSONWritable {
     private enum CodingKeys: String, CodingKey { case lease, reason }
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.lease, stopped.lease.description)
-            object.put(.reason, stopped.reason.name)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.lease, stopped.lease.description)
+            object.writeMember(.reason, stopped.reason.name)
         }
     }
 }
@@ -118,7 +120,8 @@ public struct VerdictDocument: Sendable, JSONWritable {
         error = nil
     }
 
-    /// Creates the response for an outcome that could not be confirmed. The worker must report the outcome again.
+    /// Creates the response for a reported outcome that the cluster could not confirm as recorded. The worker must
+    /// report the outcome again.
     public init(_ lease: WorkerLease, _ error: ProblemDocument) {
         self.lease = lease
         isRecorded = false
@@ -134,12 +137,12 @@ public struct VerdictDocument: Sendable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.lease, lease.description)
-            object.put(.isRecorded, isRecorded)
-            object.put(.status, status?.name)
-            object.put(.nextAttemptAt, nextAttemptAt)
-            object.put(.error, error)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.lease, lease.description)
+            object.writeMember(.isRecorded, isRecorded)
+            object.writeMember(.status, status?.name)
+            object.writeMember(.nextAttemptAt, nextAttemptAt)
+            object.writeMember(.error, error)
         }
     }
 }
@@ -152,7 +155,9 @@ public struct VerdictsDocument: Sendable, JSONWritable {
 
     private enum CodingKeys: String, CodingKey { case outcomes }
 
-    public func write(to json: inout JSONWriter) { json.writeObject(CodingKeys.self) { $0.put(.outcomes, outcomes) } }
+    public func write(to json: inout JSONWriter) {
+        json.writeObject(keyedBy: CodingKeys.self) { $0.writeMember(.outcomes, outcomes) }
+    }
 }
 
 /// The response body of `POST /api/leases/{lease}/extend`.
@@ -171,9 +176,9 @@ public struct ExtendedLeaseDocument: Sendable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.lease, lease.description)
-            object.put(.leaseDuration, Double(leaseDuration.milliseconds) / 1000)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.lease, lease.description)
+            object.writeMember(.leaseDuration, Double(leaseDuration.milliseconds) / 1000)
         }
     }
 }
@@ -187,7 +192,7 @@ public struct RecordedProgressDocument: Sendable, JSONWritable {
     private enum CodingKeys: String, CodingKey { case lease }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { $0.put(.lease, lease.description) }
+        json.writeObject(keyedBy: CodingKeys.self) { $0.writeMember(.lease, lease.description) }
     }
 }
 
@@ -221,7 +226,7 @@ extension Schemas {
             ])),
         "stop": described(
             array(object(["lease": lease, "reason": stringEnum(StoppedLease.Reason.allCases.map(\.name))])),
-            "Leases whose tasks the worker should stop."), "outcomes": array(reference("LeaseVerdict")),
+            "Leases whose tasks the worker should stop."), "outcomes": array(reference(toSchema: "LeaseVerdict")),
     ])
 
     package static let leaseVerdict = object([
@@ -231,7 +236,8 @@ extension Schemas {
             "False if the report was ignored because the task had already finished or was leased to another worker."),
         "status": described(nullable(status), "The task's status. Null if the task is no longer stored."),
         "next_attempt_at": nullable(time),
-        "error": described(nullable(reference("Problem")), "Set if the report could not be confirmed. Send it again."),
+        "error": described(
+            nullable(reference(toSchema: "Problem")), "Set if the report could not be confirmed. Send it again."),
     ])
 
     package static let extendedLease = object(["lease": lease, "lease_seconds": number])

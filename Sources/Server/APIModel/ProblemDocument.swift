@@ -24,7 +24,7 @@ public struct ProblemDocument: Hashable, Sendable, Decodable {
     public var errors: [Item]
     /// The ID of the task that the problem refers to, if any.
     public var id: TaskID?
-    /// For malformed JSON, the byte offset of the syntax error in the body.
+    /// The byte offset of the syntax error in the request body. Nil unless the problem is malformed JSON.
     public var offset: Int?
 
     enum CodingKeys: String, CodingKey { case type, title, status, detail, errors, id, offset }
@@ -56,14 +56,14 @@ public struct ProblemDocument: Hashable, Sendable, Decodable {
 
 extension ProblemDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.type, type)
-            object.put(.title, title)
-            object.put(.status, status)
-            object.put(.detail, detail)
-            if !errors.isEmpty { object.put(.errors, errors) }
-            if let id { object.put(.id, id) }
-            if let offset { object.put(.offset, offset) }
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.type, type)
+            object.writeMember(.title, title)
+            object.writeMember(.status, status)
+            object.writeMember(.detail, detail)
+            if !errors.isEmpty { object.writeMember(.errors, errors) }
+            if let id { object.writeMember(.id, id) }
+            if let offset { object.writeMember(.offset, offset) }
         }
     }
 }
@@ -72,9 +72,9 @@ extension ProblemDocument.Item: JSONWritable {
     private enum CodingKeys: String, CodingKey { case pointer, detail }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.pointer, pointer)
-            object.put(.detail, detail)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.pointer, pointer)
+            object.writeMember(.detail, detail)
         }
     }
 }

@@ -25,12 +25,12 @@ extension ResponseDocument {
             optional: Set(fields.filter { $0.whenNil == .omitted }.map(\.name)))
     }
 
-    /// The schema of a field that contains this document. A document that is a named OpenAPI component overrides this
-    /// property with a reference.
+    /// The schema to use where this document is nested in another one. A document that is a named OpenAPI component
+    /// overrides this property to return a `$ref`.
     public static var schema: JSONValue { objectSchema }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(MemberName.self) { object in
+        json.writeObject(keyedBy: MemberName.self) { object in
             for field in fields { field.write(into: &object) }
         }
     }
@@ -58,20 +58,22 @@ extension ResponseDocument {
 
 /// Declares one member of a `ResponseDocument`.
 ///
-/// The document's initializers must assign every field that is not optional. The compiler cannot check this.
-/// Reading an unassigned field traps. Writing it violates an invariant, and in production yields null, so that a wrong
-/// response cannot stop a node.
+/// The document's initializers must assign every field that is not optional, which the compiler cannot check. Reading
+/// an unassigned field traps. Encoding an unassigned field as JSON reports an invariant violation and, in production,
+/// writes null, so that a wrong response cannot stop a node.
 ///
 /// The initializer and the accessors are not inlined, because a copy for every field would slow the build.
 @propertyWrapper public struct Field<Value: FieldValue>: Sendable {
     private var storage: FieldStorage<Value>
 
+    /// Declares a JSON member.
+    ///
     /// - Parameters:
     ///   - name: The member's name in JSON.
     ///   - description: The member's description in the OpenAPI document.
-    ///   - whenNil: The meaning of nil, if the property is optional.
-    ///   - schema: A schema to use instead of the one for the property's type. It is made nullable if needed.
-    ///   - write: A writer to use instead of the value's own.
+    ///   - whenNil: How a nil value is represented, if the property is optional.
+    ///   - schema: A schema to use instead of the default schema of the property's type. It is made nullable if needed.
+    ///   - write: A function that writes the value as JSON, instead of the value's own `write(to:)`.
     @inline(never) public init(
         _ name: String, _ description: String? = nil, whenNil: NilMeaning = .null,
         schema: @autoclosure @escaping @Sendable () -> JSONValue? = nil,
@@ -99,7 +101,8 @@ public enum NilMeaning: Sendable {
     case null
     /// The member is left out, and the schema does not require it.
     case omitted
-    /// This version always writes a value, so the schema requires one. Nil occurs only in a response of an older node.
+    /// The schema requires the member, because this version of Apus always writes it. The value is nil only when
+    /// decoding a response from a node that runs an older version.
     case olderNode
 }
 
@@ -116,7 +119,7 @@ private final class FieldStorage<Value: FieldValue>: @unchecked Sendable {
     }
 
     let declaration: Declaration
-    /// Nil if the field is not optional and has not been assigned yet.
+    /// The field's value. Nil if the field is not optional and has not been assigned yet.
     var value = Value.valueIfMissing
 
     init(_ declaration: Declaration) { self.declaration = declaration }
@@ -129,8 +132,8 @@ private protocol AnyField {
     var schema: JSONValue { get }
     func write(into object: inout JSONObjectWriter<MemberName>)
     func encode(into container: inout KeyedEncodingContainer<MemberName>) throws
-    /// Sets the value in place, because reflection cannot assign to a property. The document must be newly created, so
-    /// that no copy shares its storage.
+    /// Decodes the field's value directly into its storage, because reflection cannot assign to a property. Call this
+    /// method only on a newly created document, so that no copy of the document shares the storage.
     func decode(from container: KeyedDecodingContainer<MemberName>) throws
 }
 
@@ -147,10 +150,14 @@ extension Field: AnyField {
 
     fileprivate func write(into object: inout JSONObjectWriter<MemberName>) {
         invariant(storage.value != nil, "field \(name) was not assigned")
-        guard let value = storage.value else { return object.put(MemberName(stringValue: name)) { $0.writeNull() } }
+        guard let value = storage.value else {
+            return object.writeMember(MemberName(stringValue: name)) { $0.writeNull() }
+        }
         if whenNil == .omitted, value.isNil { return }
-        guard let write = storage.declaration.write else { return object.put(MemberName(stringValue: name), value) }
-        object.put(MemberName(stringValue: name)) { write(value, &$0) }
+        guard let write = storage.declaration.write else {
+            return object.writeMember(MemberName(stringValue: name), value)
+        }
+        object.writeMember(MemberName(stringValue: name)) { write(value, &$0) }
     }
 
     fileprivate func encode(into container: inout KeyedEncodingContainer<MemberName>) throws {

@@ -2,13 +2,13 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Building blocks for the JSON Schemas of the OpenAPI document. The functions are not inlined, because their
-/// hundreds of calls run only once, and inlining them would slow the build.
+/// Building blocks for the JSON Schemas of the OpenAPI document. The functions are not inlined, because their hundreds
+/// of calls run only once, and inlining them would slow the build.
 ///
-/// Size: a namespace without state. A request's schema is declared next to its route, and the schema of a hand-written
-/// response next to its writer, so that they change together.
+/// Size: this type is large, but it is only a namespace without state. A request's schema is declared next to its
+/// route, and the schema of a hand-written response next to its writer, so that they change together.
 package enum Schemas {
-    @inline(never) package static func reference(_ name: String) -> JSONValue {
+    @inline(never) package static func reference(toSchema name: String) -> JSONValue {
         ["$ref": .string("#/components/schemas/\(name)")]
     }
 
@@ -41,11 +41,13 @@ package enum Schemas {
     package static let statusCounts = object(.init(uniqueKeysWithValues: TaskStatus.allCases.map { ($0.name, count) }))
     package static let scope = stringEnum(TokenScopes.all.names)
 
-    @inline(never) package static func stringEnum(_ words: [String]) -> JSONValue {
-        ["type": "string", "enum": .array(words.map { .string($0) })]
+    @inline(never) package static func stringEnum(_ allowedValues: [String]) -> JSONValue {
+        ["type": "string", "enum": .array(allowedValues.map { .string($0) })]
     }
 
-    @inline(never) package static func array(_ items: JSONValue) -> JSONValue { ["type": "array", "items": items] }
+    @inline(never) package static func array(_ itemSchema: JSONValue) -> JSONValue {
+        ["type": "array", "items": itemSchema]
+    }
 
     @inline(never) package static func nullable(_ schema: JSONValue) -> JSONValue {
         guard case .object(var members) = schema, let type = members["type"] else {
@@ -57,7 +59,7 @@ package enum Schemas {
     }
 
     @inline(never) package static func described(_ schema: JSONValue, _ description: String) -> JSONValue {
-        schema.with("description", .string(description))
+        schema.settingMember("description", to: .string(description))
     }
 
     /// Returns the schema of an object whose properties are all required, except for those in `optional`.
@@ -73,7 +75,7 @@ package enum Schemas {
 
 extension JSONValue {
     /// Returns a copy of this object with `key` set to `value`. A value that is not an object is returned unchanged.
-    package func with(_ key: String, _ value: JSONValue) -> JSONValue {
+    package func settingMember(_ key: String, to value: JSONValue) -> JSONValue {
         guard case .object(var members) = self else { return self }
         members[key] = value
         return .object(members)

@@ -16,7 +16,7 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
     public var timeout: Double?
     /// The number of seconds to wait before the task can start.
     public var delay: Double?
-    /// The number of seconds after which no further attempt starts.
+    /// The number of seconds after submission at which the task expires. No attempt starts after that time.
     public var expiresIn: Double?
     /// The delivery guarantee: `at_least_once` or `at_most_once`.
     public var delivery: String?
@@ -43,7 +43,8 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
         self.payload = payload
     }
 
-    /// Creates the document for a schedule's task. Fields that the task inherits from its queue at each firing are nil.
+    /// Creates the document for the task that a schedule submits. The fields listed in `inherited` are nil, because
+    /// they take the queue's defaults each time the schedule runs.
     package init(_ spec: TaskSpec, inherited: ScheduleSettings.Inherited) {
         self.init(taskType: spec.type, payload: RawJSON(spec.payload))
         priority = Int(spec.priority.rawValue)
@@ -62,16 +63,16 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
 }
 
 extension SubmissionDocument: JSONWritable {
-    public func write(to json: inout JSONWriter) { write(to: &json, withNulls: false) }
+    public func write(to json: inout JSONWriter) { write(to: &json, includingNulls: false) }
 
     /// Writes the submission as a JSON object.
     ///
-    /// - Parameter withNulls: Whether to write nil fields as `null`. A nil `delay` is always omitted, because a
+    /// - Parameter includingNulls: Whether to write nil fields as `null`. A nil `delay` is always omitted, because a
     ///   schedule's task cannot have a delay.
-    package func write(to json: inout JSONWriter, withNulls: Bool) {
-        json.writeObject(CodingKeys.self) { object in
+    package func write(to json: inout JSONWriter, includingNulls: Bool) {
+        json.writeObject(keyedBy: CodingKeys.self) { object in
             func writeMember(_ key: CodingKeys, value: (some JSONWritable)?) {
-                if withNulls || value != nil { object.put(key, value) }
+                if includingNulls || value != nil { object.writeMember(key, value) }
             }
             writeMember(.taskType, value: taskType)
             writeMember(.payload, value: payload)

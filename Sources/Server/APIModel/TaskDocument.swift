@@ -5,7 +5,7 @@ package import ApusTaskLedger
 /// The response body of `GET /api/tasks/{id}`. Members that do not apply are written as null, unless noted otherwise.
 /// Task lists omit `payload` and `result`, because a page of them could reach a gigabyte.
 ///
-/// Size: each property is a member of a released JSON object, which is flat.
+/// Size: this type has many properties, because it mirrors a flat JSON object of the released API.
 public struct TaskDocument: Hashable, Sendable, Decodable {
     public struct Retry: Hashable, Sendable, Codable {
         /// The backoff strategy: `exponential`, `linear`, `fixed` or `none`.
@@ -27,7 +27,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         public var codeLocation: String?
         public var version: String?
         public var trace: String?
-        /// The ID of the error group. Set only for a task's own error.
+        /// The ID of the group of similar errors in `GET /api/errors`. Nil unless this is the task's own error, as
+        /// opposed to a dependency's error.
         public var group: String?
 
         enum CodingKeys: String, CodingKey {
@@ -46,9 +47,10 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         /// The dependency's result. Omitted in task lists, and if the result is too large to pass inline.
         public var result: RawJSON?
         public var error: Failure?
-        /// The signal's name, if this entry describes a signal that an attempt waited for.
+        /// The signal's name, if this entry describes a signal that an attempt waited for. Nil if the entry describes a
+        /// task.
         public var signal: String?
-        /// The step's ref. Set only in the response of `GET /api/tasks/{id}/parents`.
+        /// The dependency's step name within its workflow. Nil except in the response of `GET /api/tasks/{id}/parents`.
         public var ref: String?
 
         enum CodingKeys: String, CodingKey {
@@ -90,7 +92,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var queue: String
     /// The priority, from 1 (lowest) to 10 (highest).
     public var priority: Int
-    /// The node that owns the task.
+    /// The node that owns the task. Nil if the owner is unknown.
     public var node: String?
     /// The number of attempts started in the current run.
     public var attempt: UInt32
@@ -110,11 +112,12 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var orderingKey: String?
     public var fairnessKey: String?
     public var submittedBy: String?
-    /// The schedule that submitted the task, if any. `scheduledFor` is the time of that firing.
+    /// The name of the schedule that submitted the task, or nil if no schedule did. `scheduledFor` is the time at which
+    /// that run of the schedule was due.
     public var schedule: String?
     public var scheduledFor: Timestamp?
     public var workflow: TaskID?
-    /// Why the task is waiting, as a `WaitReason` name. Set only in task lists.
+    /// Why the task is waiting, as a `WaitReason` name. Nil if the task is not waiting, and outside task lists.
     public var waiting: String?
     public var createdAt: Timestamp
     /// The time at which a scheduled task is due.
@@ -122,9 +125,9 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var expiresAt: Timestamp?
     public var startedAt: Timestamp?
     public var finishedAt: Timestamp?
-    /// The node or worker that is running or ran the latest attempt.
+    /// The node or worker that is running or ran the latest attempt. Nil if no attempt has started.
     public var worker: String?
-    /// The same as `worker` if the attempt ran outside the owner node, otherwise nil.
+    /// The node or worker that ran the latest attempt, if it is not the task's owner. Nil otherwise.
     public var stolenBy: String?
     public var isCancelRequested: Bool
     public var duplicatesDiscarded: UInt32
@@ -136,20 +139,21 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var onDependencyFailure: String?
     public var parents: [Parent]
     public var callback: Callback?
-    // The next four members are omitted from the JSON when they are nil.
+    // `unique`, `awaited`, `group` and `afterGroup` are omitted from the JSON when they are nil.
     public var unique: Unique?
-    /// The tasks and signals that the attempts of this run have waited for.
+    /// The tasks and signals that the attempts of the current run have waited for. Nil if there are none.
     public var awaited: [Parent]?
     public var group: String?
     public var afterGroup: String?
     public var payload: RawJSON?
-    /// The state that an attempt saved for the next attempt.
+    /// The state that an attempt saved for the next attempt. Nil if none was saved, and in task lists.
     public var checkpoint: RawJSON?
-    /// The result of a completed task. If this is nil although `resultBytes` is set, the result is large and its
-    /// holders are unreachable or, if `resultHolders` is empty, the result was lost with their disks.
+    /// The result of a completed task. A nil value with a non-nil `resultBytes` means that a large result could not be
+    /// fetched: the nodes in `resultHolders` are unreachable or, if that list is empty, the result was lost with their
+    /// disks.
     public var result: RawJSON?
     public var resultBytes: UInt32?
-    /// The nodes that store a large result. Empty if the result is stored with the task or was lost.
+    /// The nodes that store a large result. Empty if the result is stored with the task or was lost. Nil in task lists.
     public var resultHolders: [String]?
 
     enum CodingKeys: String, CodingKey {
@@ -205,7 +209,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         let firing = spec.firing
         schedule = firing?.schedule
         scheduledFor = firing?.time
-        // A scheduled task's keys are generated internally, so they are hidden from clients.
+        // A task that a schedule submitted has internally generated idempotency and ordering keys, which are hidden
+        // from clients.
         idempotencyKey = firing == nil ? spec.idempotency?.key : nil
         orderingKey = firing == nil && spec.unique == nil ? spec.orderingKey : nil
         fairnessKey = spec.fairnessKey
@@ -229,7 +234,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         waiting = task.waiting?.name
         dependsOn = spec.dependencies.parents
         onDependencyFailure = spec.dependencies.isEmpty ? nil : spec.dependencies.onFailure.name
-        parents = Parent.list(from: spec.dependencies.parents, task.parents)
+        parents = Parent.makeDependencyList(ids: spec.dependencies.parents, outcomes: task.parents)
         callback = spec.callbackURL.map { Callback(url: $0, taskID: task.webhookTaskID, status: callbackStatus) }
         unique = spec.unique.map { Unique($0) }
         awaited = task.awaited.isEmpty ? nil : task.awaited.map { Parent($0) }
@@ -245,55 +250,55 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
 
 extension TaskDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.status, status)
-            object.put(.taskType, taskType)
-            object.put(.queue, queue)
-            object.put(.priority, priority)
-            object.put(.node, node)
-            object.put(.attempt, attempt)
-            object.put(.run, run)
-            object.put(.interruptions, interruptions)
-            object.put(.createdAt, createdAt)
-            object.put(.runAt, runAt)
-            object.put(.startedAt, startedAt)
-            object.put(.finishedAt, finishedAt)
-            object.put(.expiresAt, expiresAt)
-            object.put(.worker, worker)
-            object.put(.stolenBy, stolenBy)
-            object.put(.maxRetries, maxRetries)
-            object.put(.retry, retry)
-            object.put(.timeout, timeout)
-            object.put(.delivery, delivery)
-            object.put(.resultTTL, resultTTL)
-            object.put(.metadata, metadata)
-            object.put(.idempotencyKey, idempotencyKey)
-            object.put(.orderingKey, orderingKey)
-            object.put(.fairnessKey, fairnessKey)
-            object.put(.submittedBy, submittedBy)
-            object.put(.schedule, schedule)
-            object.put(.scheduledFor, scheduledFor)
-            object.put(.isCancelRequested, isCancelRequested)
-            object.put(.duplicatesDiscarded, duplicatesDiscarded)
-            object.put(.progress, progress)
-            object.put(.error, error)
-            object.put(.dependsOn, dependsOn)
-            object.put(.onDependencyFailure, onDependencyFailure)
-            object.put(.parents, parents)
-            object.put(.callback, callback)
-            object.put(.workflow, workflow)
-            if let unique { object.put(.unique, unique) }
-            if let awaited { object.put(.awaited, awaited) }
-            if let group { object.put(.group, group) }
-            if let afterGroup { object.put(.afterGroup, afterGroup) }
-            if payload == nil { object.put(.waiting, waiting) }
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.status, status)
+            object.writeMember(.taskType, taskType)
+            object.writeMember(.queue, queue)
+            object.writeMember(.priority, priority)
+            object.writeMember(.node, node)
+            object.writeMember(.attempt, attempt)
+            object.writeMember(.run, run)
+            object.writeMember(.interruptions, interruptions)
+            object.writeMember(.createdAt, createdAt)
+            object.writeMember(.runAt, runAt)
+            object.writeMember(.startedAt, startedAt)
+            object.writeMember(.finishedAt, finishedAt)
+            object.writeMember(.expiresAt, expiresAt)
+            object.writeMember(.worker, worker)
+            object.writeMember(.stolenBy, stolenBy)
+            object.writeMember(.maxRetries, maxRetries)
+            object.writeMember(.retry, retry)
+            object.writeMember(.timeout, timeout)
+            object.writeMember(.delivery, delivery)
+            object.writeMember(.resultTTL, resultTTL)
+            object.writeMember(.metadata, metadata)
+            object.writeMember(.idempotencyKey, idempotencyKey)
+            object.writeMember(.orderingKey, orderingKey)
+            object.writeMember(.fairnessKey, fairnessKey)
+            object.writeMember(.submittedBy, submittedBy)
+            object.writeMember(.schedule, schedule)
+            object.writeMember(.scheduledFor, scheduledFor)
+            object.writeMember(.isCancelRequested, isCancelRequested)
+            object.writeMember(.duplicatesDiscarded, duplicatesDiscarded)
+            object.writeMember(.progress, progress)
+            object.writeMember(.error, error)
+            object.writeMember(.dependsOn, dependsOn)
+            object.writeMember(.onDependencyFailure, onDependencyFailure)
+            object.writeMember(.parents, parents)
+            object.writeMember(.callback, callback)
+            object.writeMember(.workflow, workflow)
+            if let unique { object.writeMember(.unique, unique) }
+            if let awaited { object.writeMember(.awaited, awaited) }
+            if let group { object.writeMember(.group, group) }
+            if let afterGroup { object.writeMember(.afterGroup, afterGroup) }
+            if payload == nil { object.writeMember(.waiting, waiting) }
             if let payload {
-                object.put(.resultBytes, resultBytes)
-                object.put(.resultHolders, resultHolders)
-                object.put(.checkpoint, checkpoint)
-                object.put(.payload, payload)
-                object.put(.result, result)
+                object.writeMember(.resultBytes, resultBytes)
+                object.writeMember(.resultHolders, resultHolders)
+                object.writeMember(.checkpoint, checkpoint)
+                object.writeMember(.payload, payload)
+                object.writeMember(.result, result)
             }
         }
     }
@@ -301,10 +306,10 @@ extension TaskDocument: JSONWritable {
 
 extension TaskDocument.Progress: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.fraction, fraction)
-            object.put(.note, note)
-            object.put(.at, at)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.fraction, fraction)
+            object.writeMember(.note, note)
+            object.writeMember(.at, at)
         }
     }
 }
@@ -320,17 +325,17 @@ extension TaskDocument.Retry: JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.backoff, backoff)
-            object.put(.base, base)
-            object.put(.max, max)
-            object.put(.jitter, jitter)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.backoff, backoff)
+            object.writeMember(.base, base)
+            object.writeMember(.max, max)
+            object.writeMember(.jitter, jitter)
         }
     }
 }
 
 extension TaskDocument.Parent: JSONWritable {
-    static func list(from ids: [TaskID], _ outcomes: [ParentOutcome?]) -> [Self] {
+    static func makeDependencyList(ids: [TaskID], outcomes: [ParentOutcome?]) -> [Self] {
         zip(ids, outcomes).map { Self($0, $1) }
     }
 
@@ -346,24 +351,24 @@ extension TaskDocument.Parent: JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            if let signal { object.put(.signal, signal) }
-            if let ref { object.put(.ref, ref) }
-            object.put(.status, status)
-            object.put(.resultBytes, resultBytes)
-            if let result { object.put(.result, result) }
-            object.put(.error, error)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            if let signal { object.writeMember(.signal, signal) }
+            if let ref { object.writeMember(.ref, ref) }
+            object.writeMember(.status, status)
+            object.writeMember(.resultBytes, resultBytes)
+            if let result { object.writeMember(.result, result) }
+            object.writeMember(.error, error)
         }
     }
 }
 
 extension TaskDocument.Callback: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.url, url)
-            object.put(.taskID, taskID)
-            object.put(.status, status)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.url, url)
+            object.writeMember(.taskID, taskID)
+            object.writeMember(.status, status)
         }
     }
 }
@@ -381,15 +386,15 @@ extension TaskDocument.Failure: JSONWritable {
     public var summaryLine: String { cause == "" ? type : "\(type): \(cause ?? message)" }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.type, type)
-            object.put(.message, message)
-            object.put(.isRetryable, isRetryable)
-            object.put(.cause, cause)
-            object.put(.codeLocation, codeLocation)
-            object.put(.version, version)
-            object.put(.trace, trace)
-            object.put(.group, group)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.type, type)
+            object.writeMember(.message, message)
+            object.writeMember(.isRetryable, isRetryable)
+            object.writeMember(.cause, cause)
+            object.writeMember(.codeLocation, codeLocation)
+            object.writeMember(.version, version)
+            object.writeMember(.trace, trace)
+            object.writeMember(.group, group)
         }
     }
 }

@@ -7,8 +7,8 @@ public struct TaskListDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var tasks: [TaskDocument]
     /// The `cursor` for the next page. Nil on the last page.
     public var nextCursor: TaskID?
-    /// The `cursor` to continue from, if the search reached its scan limit before the page was full. Always nil from an
-    /// older node that scans all tasks.
+    /// The `cursor` to continue from, if the search reached its scan limit before the page was full. Nil otherwise, and
+    /// always nil from older versions, which have no scan limit.
     public var searchedUntil: TaskID?
     /// Nodes that did not respond. Their tasks are missing from `tasks`.
     public var missing: [String]
@@ -27,18 +27,18 @@ public struct TaskListDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.tasks, tasks)
-            object.put(.nextCursor, nextCursor)
-            object.put(.searchedUntil, searchedUntil)
-            object.put(.missing, missing)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.tasks, tasks)
+            object.writeMember(.nextCursor, nextCursor)
+            object.writeMember(.searchedUntil, searchedUntil)
+            object.writeMember(.missing, missing)
         }
     }
 }
 
 extension Schemas {
     package static let taskList = object([
-        "tasks": array(reference("TaskSummary")), "next_cursor": nullable(uuid),
+        "tasks": array(reference(toSchema: "TaskSummary")), "next_cursor": nullable(uuid),
         "searched_until": described(
             nullable(uuid),
             "Set if the search reached its scan limit before the page was full. Pass it as `cursor` to continue."

@@ -20,10 +20,10 @@ public struct SubscriptionDocument: Hashable, Sendable, Decodable, JSONWritable 
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.name, name)
-            object.put(.topic, topic)
-            object.put(.task, task)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.name, name)
+            object.writeMember(.topic, topic)
+            object.writeMember(.task, task)
         }
     }
 }
@@ -38,7 +38,7 @@ public struct SubscriptionsDocument: Hashable, Sendable, Decodable, JSONWritable
     public init(_ subscriptions: [Subscription]) { self.subscriptions = subscriptions.map(SubscriptionDocument.init) }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in object.put(.subscriptions, subscriptions) }
+        json.writeObject(keyedBy: CodingKeys.self) { object in object.writeMember(.subscriptions, subscriptions) }
     }
 }
 
@@ -51,9 +51,9 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         enum CodingKeys: String, CodingKey { case subscription, id }
 
         public func write(to json: inout JSONWriter) {
-            json.writeObject(CodingKeys.self) { object in
-                object.put(.subscription, subscription)
-                object.put(.id, id)
+            json.writeObject(keyedBy: CodingKeys.self) { object in
+                object.writeMember(.subscription, subscription)
+                object.writeMember(.id, id)
             }
         }
     }
@@ -72,7 +72,9 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         tasks = []
     }
 
-    /// - Parameter accepted: The message's workflow, followed by one task per subscription.
+    /// Creates the document for a newly published message. Returns nil if `accepted` does not match `draft`.
+    ///
+    /// - Parameter accepted: The task that represents the message's workflow, followed by one task per subscription.
     public init?(topic: String, _ accepted: [AcceptedTask], of draft: WorkflowDraft) {
         guard let root = accepted.first, accepted.count == draft.steps.count + 1 else { return nil }
         id = root.id
@@ -80,7 +82,7 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         tasks = zip(draft.steps, accepted.dropFirst()).map { Task(subscription: $0.ref, id: $1.id) }
     }
 
-    /// Creates the document for a message that an earlier request published.
+    /// Creates the document for a message that was already published by an earlier request.
     public init(topic: String, _ message: WorkflowDocument) {
         id = message.id
         self.topic = topic
@@ -89,10 +91,10 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
     }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.topic, topic)
-            object.put(.tasks, tasks)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.topic, topic)
+            object.writeMember(.tasks, tasks)
         }
     }
 }

@@ -5,22 +5,22 @@ import ApusTaskLedger
 /// The response body of `GET /api/workflows/{id}`: the dependency graph and the state of every task.
 public struct WorkflowDocument: Hashable, Sendable, Decodable {
     public struct Task: Hashable, Sendable, Decodable {
-        /// The name that the client gave the step. For a callback, this is the triggering event. For a compensation,
-        /// this is the ref of the step that it undoes.
+        /// The task's name within the workflow. A step has the name that the client gave it, a callback is named after
+        /// its triggering event, and a compensation is named after the step that it undoes.
         public var ref: String
         public var id: TaskID
         /// The task's role in the workflow: `step`, `compensation` or `callback`.
         public var role: String
         public var taskType: String
         public var status: String
-        /// The task's dependencies: refs for steps of this workflow, and task IDs for other tasks.
+        /// The task's dependencies: step names for steps of this workflow, and task IDs for other tasks.
         public var dependsOn: [String]
         public var attempt: UInt32
         public var worker: String?
         public var startedAt: Timestamp?
         public var finishedAt: Timestamp?
         public var error: TaskDocument.Failure?
-        // The next two members are omitted from the JSON when they are nil.
+        // `group` and `afterGroup` are omitted from the JSON when they are nil.
         public var group: String?
         public var afterGroup: String?
 
@@ -54,7 +54,8 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         enum CodingKeys: String, CodingKey { case total, completed, failed, cancelled, running, waiting }
     }
 
-    /// The step counts of one group. `tasks` lists only a sample of the group's steps.
+    /// The step counts of one named group of steps. The counts cover the whole group, although the workflow's `tasks`
+    /// list contains only a sample of its steps.
     public struct Group: ResponseDocument {
         @Field("name") public var name: String
         @Field("steps") public var steps: Progress
@@ -72,17 +73,18 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
     /// The policy for a failed step: `stop`, `continue` or `pause`.
     public var onTaskFailure: String
     public var isCancelRequested: Bool
-    /// The ref of the step that caused the workflow to fail.
+    /// The name of the step that caused the workflow to fail. Nil if no step has done so.
     public var failedBy: String?
     public var createdAt: Timestamp
     public var finishedAt: Timestamp?
     public var error: TaskDocument.Failure?
-    /// The workflow's webhook. The webhook's `status` is always nil here.
+    /// The webhook that is called when the workflow finishes, or nil if there is none. Its `status` is always nil in
+    /// this document.
     public var callback: TaskDocument.Callback?
     public var progress: Progress
     public var tasks: [Task]
     public var edges: [Edge]
-    /// The workflow's step groups. Omitted if there are none.
+    /// The workflow's named groups of steps. Nil, and omitted from the JSON, if there are none.
     public var groups: [Group]?
 
     enum CodingKeys: String, CodingKey {
@@ -130,13 +132,14 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
             : roles.contains("callback")
                 ? "calling_back"
                 : roles.contains("compensation")
-                    ? "compensating" : workflow.failedBy != nil ? "failing" : root.unfinishedWorkflowStatus(steps)
+                    ? "compensating"
+                    : workflow.failedBy != nil ? "failing" : root.unfinishedWorkflowStatus(stepCounts: steps)
     }
 }
 
 extension TaskSnapshot {
     /// Returns the API status of an unfinished workflow: `running`, `paused` or `failing`.
-    package func unfinishedWorkflowStatus(_ steps: StepCounts?) -> String {
+    package func unfinishedWorkflowStatus(stepCounts steps: StepCounts?) -> String {
         if isCancelRequested { return "failing" }
         return spec.plan?.pausesOnFailure == true && steps?.isStuck == true ? "paused" : "running"
     }
@@ -152,8 +155,8 @@ extension WorkflowDocument.Group {
 }
 
 extension WorkflowDocument {
-    /// A copy without dependencies. A thousand steps with a hundred dependencies each and long names would exceed the
-    /// registry's size limit.
+    /// A copy of the document without dependency lists and edges, for storing in the registry. With them, a workflow of
+    /// a thousand steps, each with a hundred long dependency names, would exceed the registry's size limit.
     public var withoutEdges: WorkflowDocument {
         var copy = self
         copy.edges = []
@@ -186,64 +189,64 @@ extension WorkflowDocument.Task {
 
 extension WorkflowDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.name, name)
-            object.put(.status, status)
-            object.put(.node, node)
-            object.put(.onTaskFailure, onTaskFailure)
-            object.put(.isCancelRequested, isCancelRequested)
-            object.put(.failedBy, failedBy)
-            object.put(.createdAt, createdAt)
-            object.put(.finishedAt, finishedAt)
-            object.put(.error, error)
-            object.put(.callback, callback)
-            object.put(.progress, progress)
-            object.put(.tasks, tasks)
-            object.put(.edges, edges)
-            if let groups { object.put(.groups, groups) }
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.name, name)
+            object.writeMember(.status, status)
+            object.writeMember(.node, node)
+            object.writeMember(.onTaskFailure, onTaskFailure)
+            object.writeMember(.isCancelRequested, isCancelRequested)
+            object.writeMember(.failedBy, failedBy)
+            object.writeMember(.createdAt, createdAt)
+            object.writeMember(.finishedAt, finishedAt)
+            object.writeMember(.error, error)
+            object.writeMember(.callback, callback)
+            object.writeMember(.progress, progress)
+            object.writeMember(.tasks, tasks)
+            object.writeMember(.edges, edges)
+            if let groups { object.writeMember(.groups, groups) }
         }
     }
 }
 
 extension WorkflowDocument.Task: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.ref, ref)
-            object.put(.id, id)
-            object.put(.role, role)
-            object.put(.taskType, taskType)
-            object.put(.status, status)
-            object.put(.dependsOn, dependsOn)
-            object.put(.attempt, attempt)
-            object.put(.worker, worker)
-            object.put(.startedAt, startedAt)
-            object.put(.finishedAt, finishedAt)
-            object.put(.error, error)
-            if let group { object.put(.group, group) }
-            if let afterGroup { object.put(.afterGroup, afterGroup) }
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.ref, ref)
+            object.writeMember(.id, id)
+            object.writeMember(.role, role)
+            object.writeMember(.taskType, taskType)
+            object.writeMember(.status, status)
+            object.writeMember(.dependsOn, dependsOn)
+            object.writeMember(.attempt, attempt)
+            object.writeMember(.worker, worker)
+            object.writeMember(.startedAt, startedAt)
+            object.writeMember(.finishedAt, finishedAt)
+            object.writeMember(.error, error)
+            if let group { object.writeMember(.group, group) }
+            if let afterGroup { object.writeMember(.afterGroup, afterGroup) }
         }
     }
 }
 
 extension WorkflowDocument.Edge: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.from, from)
-            object.put(.to, to)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.from, from)
+            object.writeMember(.to, to)
         }
     }
 }
 
 extension WorkflowDocument.Progress: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.total, total)
-            object.put(.completed, completed)
-            object.put(.failed, failed)
-            object.put(.cancelled, cancelled)
-            object.put(.running, running)
-            object.put(.waiting, waiting)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.total, total)
+            object.writeMember(.completed, completed)
+            object.writeMember(.failed, failed)
+            object.writeMember(.cancelled, cancelled)
+            object.writeMember(.running, running)
+            object.writeMember(.waiting, waiting)
         }
     }
 }
@@ -265,7 +268,9 @@ public struct AcceptedWorkflowDocument: Hashable, Sendable, Decodable {
 
     enum CodingKeys: String, CodingKey { case id, status, node, durability, tasks }
 
-    /// - Parameter accepted: The workflow's own task, followed by its steps.
+    /// Creates the response for an accepted workflow. Returns nil if `accepted` does not match `draft`.
+    ///
+    /// - Parameter accepted: The task that represents the workflow, followed by the workflow's steps.
     public init?(_ accepted: [AcceptedTask], of draft: WorkflowDraft) {
         guard let root = accepted.first, accepted.count == draft.steps.count + 1 else { return nil }
         id = root.id
@@ -279,29 +284,29 @@ public struct AcceptedWorkflowDocument: Hashable, Sendable, Decodable {
 
 extension AcceptedWorkflowDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.status, status)
-            object.put(.node, node)
-            object.put(.durability, durability)
-            object.put(.tasks, tasks)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.status, status)
+            object.writeMember(.node, node)
+            object.writeMember(.durability, durability)
+            object.writeMember(.tasks, tasks)
         }
     }
 }
 
 extension AcceptedWorkflowDocument.Task: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.ref, ref)
-            object.put(.id, id)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.ref, ref)
+            object.writeMember(.id, id)
         }
     }
 }
 
-/// The response body of `POST /api/workflows/{id}/tasks`: the refs and IDs of the workflow's tasks.
+/// The response body of `POST /api/workflows/{id}/tasks`: the step names and IDs of the workflow's tasks.
 public struct ExtendedWorkflowDocument: Hashable, Sendable, Decodable {
     public var id: TaskID
-    /// The tasks, sorted by ref.
+    /// The tasks, sorted by step name (`ref`).
     public var tasks: [AcceptedWorkflowDocument.Task]
 
     enum CodingKeys: String, CodingKey { case id, tasks }
@@ -314,9 +319,9 @@ public struct ExtendedWorkflowDocument: Hashable, Sendable, Decodable {
 
 extension ExtendedWorkflowDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.tasks, tasks)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.tasks, tasks)
         }
     }
 }
@@ -358,7 +363,7 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
             Item(
                 id: root.id, name: root.spec.metadata.first { $0.key == WorkflowDraft.nameLabel }?.value,
                 status: root.status.isFinal
-                    ? root.status.name : root.unfinishedWorkflowStatus(progressByID[root.id]?.steps),
+                    ? root.status.name : root.unfinishedWorkflowStatus(stepCounts: progressByID[root.id]?.steps),
                 node: root.owner?.rawValue, createdAt: root.createdAt, finishedAt: root.finishedAt,
                 steps: progressByID[root.id].map { WorkflowDocument.Progress($0.steps) },
                 heldBy: progressByID[root.id]?.blockers.first.map(WorkflowBlockerDocument.init))
@@ -370,25 +375,25 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
 
 extension WorkflowListDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.workflows, workflows)
-            object.put(.next, next)
-            object.put(.missing, missing)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.workflows, workflows)
+            object.writeMember(.next, next)
+            object.writeMember(.missing, missing)
         }
     }
 }
 
 extension WorkflowListDocument.Item: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.name, name)
-            object.put(.status, status)
-            object.put(.node, node)
-            object.put(.createdAt, createdAt)
-            object.put(.finishedAt, finishedAt)
-            object.put(.steps, steps)
-            object.put(.heldBy, heldBy)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.name, name)
+            object.writeMember(.status, status)
+            object.writeMember(.node, node)
+            object.writeMember(.createdAt, createdAt)
+            object.writeMember(.finishedAt, finishedAt)
+            object.writeMember(.steps, steps)
+            object.writeMember(.heldBy, heldBy)
         }
     }
 }

@@ -27,7 +27,7 @@ public struct WorkflowGraphDocument: ResponseDocument {
         @Field("name") public var name: String
         @Field("task_type", "The task type. Null if this graph node (box) contains several task types.")
         public var taskType: String?
-        /// The role of the box's first task.
+        /// The workflow role of the first task in this graph node: `step`, `compensation` or `callback`.
         @Field("role", schema: Schemas.workflowRole) public var role: String
         @Field("after", "Indexes of the entries of `boxes` that this one depends on.") public var after: [Int]
         @Field("steps") public var steps: WorkflowDocument.Progress
@@ -49,8 +49,10 @@ public struct WorkflowGraphDocument: ResponseDocument {
 
     public init() {}
 
-    /// - Parameter blocker: The blocking task that the workflow's owner reported. If nil, a failed step is taken from
-    ///   `workflow`.
+    /// Creates the graph of a workflow.
+    ///
+    /// - Parameter blocker: The task that blocks the workflow, as reported by the workflow's owner. If nil, a failed
+    ///   step of `workflow` is shown instead, if there is one.
     public init(_ workflow: WorkflowDocument, blocker: WorkflowBlocker?) {
         id = workflow.id
         name = workflow.name
@@ -70,7 +72,7 @@ public struct WorkflowBlockerDocument: ResponseDocument {
 
     @Field("task") public var task: TaskID
     @Field("name") public var name: String
-    /// The name of a `WorkflowBlocker.Reason`.
+    /// Why the task blocks the workflow, as the name of a `WorkflowBlocker.Reason` case.
     @Field("reason", schema: Schemas.stringEnum(WorkflowBlocker.Reason.allCases.map { "\($0)" }))
     public var reason: String
     @Field("text") public var text: String
@@ -115,12 +117,13 @@ extension WorkflowDocument {
         let failure = step.error.map { TaskFailure(type: $0.type, message: $0.message, isRetryable: false) }
         return WorkflowBlocker(
             .failed, task: step.id, name: step.ref, taskType: step.taskType, queue: "",
-            text: WorkflowBlocker.formatState(step.status, after: failure))
+            text: WorkflowBlocker.formatState(step.status, lastFailure: failure))
     }
 }
 
 extension WorkflowDocument.Task {
-    /// The task's sort key within a box. Tasks that most need attention have the lowest rank and are listed first.
+    /// The task's sort key within a graph node. Tasks that most need attention have the lowest rank and are listed
+    /// first.
     fileprivate var displayRank: Int {
         switch status {
         case "failed", "expired": 0
@@ -144,7 +147,8 @@ private struct GraphCondenser {
     private let tasks: [WorkflowDocument.Task]
     /// The indices of each task's dependencies, excluding dependencies outside the workflow.
     private let parents: [[Int]]
-    /// The workflow's step groups. Each group's counts cover all its steps, although `tasks` contains only a sample.
+    /// The workflow's named groups of steps. Each group's counts cover all its steps, although `tasks` contains only a
+    /// sample.
     private let stepGroups: [WorkflowDocument.Group]
 
     init(_ tasks: [WorkflowDocument.Task], _ stepGroups: [WorkflowDocument.Group]) {
@@ -153,7 +157,7 @@ private struct GraphCondenser {
         self.tasks = tasks
         self.stepGroups = stepGroups
         let members = Dictionary(grouping: steps) { tasks[$0].group }
-        // All steps of a group get the same dependencies, so that they end up in one layer.
+        // Give all steps of a group the same dependencies, so that they end up in the same layer of the graph.
         parents = tasks.map { task in
             let similarTasks = task.group.flatMap { members[$0] }?.map { tasks[$0] } ?? [task]
             let named = similarTasks.flatMap(\.dependsOn).compactMap { taskIndices[$0] }
@@ -181,7 +185,9 @@ private struct GraphCondenser {
             let isGroup = containedGroups.count == 1 && boxTasks.allSatisfy { $0.group != nil }
             var box = WorkflowGraphDocument.Box()
             box.index = index
-            box.name = isGroup ? containedGroups[0].name : Self.stepGroupName(forRefs: boxTasks.map(\.ref), type: type)
+            box.name =
+                isGroup
+                ? containedGroups[0].name : Self.commonDisplayName(forStepNames: boxTasks.map(\.ref), taskType: type)
             box.taskType = type
             box.role = boxTasks[0].role
             box.after = after.sorted()
@@ -192,7 +198,8 @@ private struct GraphCondenser {
         }
     }
 
-    /// The sets of tasks that share a box, in dependency order, before the limit on the number of boxes is applied.
+    /// The indices of the tasks that are drawn together as one graph node (box), in dependency order.
+    /// `Limits.graphBoxes` is not applied yet.
     private var groups: [[Int]] {
         var groups: [[Int]] = []
         var groupOf = [Int](repeating: 0, count: tasks.count)
@@ -234,24 +241,32 @@ private struct GraphCondenser {
         return layers + [tasks.indices.filter { unvisitedParents[$0] > 0 }]
     }
 
-    /// Returns the common prefix of the refs, such as `pages` for `pages-0` and `pages-1`. Falls back to the task type
-    /// if the refs share no whole word.
-    private static func stepGroupName(forRefs refs: [String], type: String?) -> String {
-        guard let first = refs.first, let last = refs.last, refs.count > 1 else { return refs.first ?? "" }
-        guard let type else { return "\(first) ... \(last)" }
-        var stem = first[...]
-        for ref in refs { stem = stem.prefix(zip(stem, ref).prefix { $0 == $1 }.count) }
-        func stemEndsMidWord(_ ref: String) -> Bool { ref.dropFirst(stem.count).first?.isLetter == true }
-        while let end = stem.last, !end.isLetter || refs.contains(where: stemEndsMidWord) { stem = stem.dropLast() }
-        return stem.isEmpty ? type : String(stem)
+    /// Returns the common prefix of the step names, such as `pages` for `pages-0` and `pages-1`, or the task type if
+    /// the names share no whole word. If `taskType` is nil, returns the first and last name.
+    private static func commonDisplayName(forStepNames stepNames: [String], taskType: String?) -> String {
+        guard let first = stepNames.first, let last = stepNames.last, stepNames.count > 1 else {
+            return stepNames.first ?? ""
+        }
+        guard let taskType else { return "\(first) ... \(last)" }
+        var commonPrefix = first[...]
+        for stepName in stepNames {
+            commonPrefix = commonPrefix.prefix(zip(commonPrefix, stepName).prefix { $0 == $1 }.count)
+        }
+        func prefixEndsMidWord(in stepName: String) -> Bool {
+            stepName.dropFirst(commonPrefix.count).first?.isLetter == true
+        }
+        while let end = commonPrefix.last, !end.isLetter || stepNames.contains(where: prefixEndsMidWord) {
+            commonPrefix = commonPrefix.dropLast()
+        }
+        return commonPrefix.isEmpty ? taskType : String(commonPrefix)
     }
 }
 
 extension Limits {
-    /// The maximum number of boxes in a workflow's graph.
+    /// The maximum number of nodes (boxes) in a workflow's graph.
     public static let graphBoxes = 200
-    /// The number of similar tasks from which they are combined into one box.
+    /// The minimum number of similar tasks that are combined into one node (box) of a workflow's graph.
     public static let minimumTasksPerBox = 4
-    /// The maximum number of tasks that a box lists.
+    /// The maximum number of tasks listed in one node (box) of a workflow's graph.
     public static let listedTasksPerBox = 20
 }

@@ -12,11 +12,12 @@ public struct AppDocument: Sendable, JSONWritable {
     private enum CodingKeys: String, CodingKey { case name, types, queues, schedules }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.name, app.name)
-            object.put(.types) { json in json.writeObject(app.types.map { (key: $0.name, value: RawJSON($0.defaults)) })
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.name, app.name)
+            object.writeMember(.types) { json in
+                json.writeObject(app.types.map { (key: $0.name, value: RawJSON($0.defaults)) })
             }
-            object.put(.queues) { json in
+            object.writeMember(.queues) { json in
                 json.writeObject(
                     app.queues.map { queue in
                         var settings = QueueSettings(name: queue.name)
@@ -24,7 +25,7 @@ public struct AppDocument: Sendable, JSONWritable {
                         return (key: queue.name, value: QueueSettingsDocument(settings))
                     })
             }
-            object.put(.schedules, app.schedules.map(\.name))
+            object.writeMember(.schedules, app.schedules.map(\.name))
         }
     }
 }
@@ -38,7 +39,7 @@ public struct AppsDocument: Sendable, JSONWritable {
     private enum CodingKeys: String, CodingKey { case apps }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { $0.put(.apps, apps.map(AppDocument.init)) }
+        json.writeObject(keyedBy: CodingKeys.self) { $0.writeMember(.apps, apps.map(AppDocument.init)) }
     }
 }
 

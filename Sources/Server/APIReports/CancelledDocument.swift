@@ -27,12 +27,12 @@ public struct CancelledDocument: ResponseDocument {
         missing = outcome.missing.map(\.rawValue)
     }
 
-    /// Returns the combined totals of this response and the response to the request that continued from its cursor.
-    public func adding(_ next: CancelledDocument) -> CancelledDocument {
-        var sum = next
+    /// Returns `nextPage`, the response to a follow-up request, with this response's counts and missing nodes added.
+    public func adding(_ nextPage: CancelledDocument) -> CancelledDocument {
+        var sum = nextPage
         sum.cancelled += cancelled
         sum.stopping += stopping
-        sum.missing = Set(missing).union(next.missing).sorted()
+        sum.missing = Set(missing).union(nextPage.missing).sorted()
         return sum
     }
 }

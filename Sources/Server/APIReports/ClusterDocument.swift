@@ -19,7 +19,7 @@ public struct ClusterDocument: ResponseDocument {
 
         init(_ report: ClusterReport) {
             number = report.viewNumber
-            digest = hexDigest(report.viewDigest)
+            digest = hexString(ofDigest: report.viewDigest)
             agree = report.viewsAgree
             voters = report.voters.map(\.rawValue)
             copies = report.copies
@@ -28,7 +28,7 @@ public struct ClusterDocument: ResponseDocument {
 
     @Field("status", schema: Schemas.stringEnum(["healthy", "degraded"])) public var status: String
     @Field("name") public var name: String
-    /// The cluster ID, as 32 hexadecimal digits. Nil until the cluster is founded.
+    /// The cluster ID, as 32 hexadecimal digits. Nil until the cluster has been created.
     @Field("id") public var id: String?
     @Field("answered_by") public var respondingNode: String
     @Field("view") public var view: View
@@ -38,7 +38,7 @@ public struct ClusterDocument: ResponseDocument {
     @Field("takeovers") public var failovers: [FailoverDocument]
     /// The number of tasks that failovers recovered from replicas.
     @Field("recovered") public var recovered: UInt64
-    /// The number of tasks that were lost with all their replicas. Nil if the number is unknown.
+    /// The number of tasks that were lost because all their replicas were lost. Nil if the number is unknown.
     @Field("lost") public var lost: UInt64?
     @Field("losses") public var losses: [LedgerLossDocument]
     /// Dead-letter statistics of the nodes that responded.
@@ -92,12 +92,13 @@ public struct ClusterDocument: ResponseDocument {
 
 /// Formats a view's digest as 16 hexadecimal digits. A JSON number would lose precision, because many parsers read
 /// numbers as doubles.
-func hexDigest(_ value: UInt64) -> String {
+func hexString(ofDigest value: UInt64) -> String {
     let digits = String(value, radix: 16)
     return String(repeating: "0", count: 16 - digits.utf8.count) + digits
 }
 
-/// Adds the values, saturating on overflow, because the values come from peers.
+/// Returns the sum of the values, or `UInt64.max` on overflow. The values come from peers, so an overflow must not
+/// trap.
 private func saturatingSum(_ values: [UInt64]) -> UInt64 {
     values.reduce(0) { total, value in
         let (sum, overflow) = total.addingReportingOverflow(value)

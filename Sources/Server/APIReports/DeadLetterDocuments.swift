@@ -62,7 +62,7 @@ public struct DeadLetterStatsDocument: ResponseDocument {
     }
 }
 
-/// Statistics for the finished tasks that the nodes keep in their ledgers, excluding dead letters.
+/// Statistics for the finished tasks that the nodes still store, excluding dead letters.
 public struct RetainedOutcomesDocument: ResponseDocument {
     @Field("count") public var count: UInt64
     /// The approximate size of the finished tasks, in bytes.

@@ -59,6 +59,8 @@ public struct ErrorsDocument: ResponseDocument {
 
     public init() {}
 
+    /// Creates the response from the cluster's error groups.
+    ///
     /// - Parameter text: If set, keeps only groups that contain this text in their task type, error type, cause, code
     ///   location, version or queue.
     public init(_ overview: ErrorOverview, text: String? = nil) {

@@ -8,7 +8,7 @@ public struct HealthDocument: ResponseDocument {
     @Field("status", schema: Schemas.stringEnum(["healthy", "degraded", "draining", "starting"]))
     public var status: String
     @Field("node") public var node: String
-    /// The number of live members in the view.
+    /// The number of live cluster members that this node knows of.
     @Field("members") public var members: Int
     @Field("workers") public var workers: Int
     /// The number of pending tasks in the whole cluster.

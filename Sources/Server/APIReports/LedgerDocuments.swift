@@ -2,13 +2,13 @@ public import ApusAPIModel
 public import ApusPrimitives
 import ApusService
 
-/// One ledger in the response of `GET /api/cluster`.
+/// One ledger (a replicated partition of the tasks) in the response of `GET /api/cluster`.
 public struct LedgerDocument: ResponseDocument {
     @Field("id") public var id: UInt32
     @Field("term") public var term: UInt64
     @Field("primary") public var primary: String
     @Field("backups") public var backups: [String]
-    /// The node for which the ledger was created, and at which its tasks were submitted.
+    /// The node that the ledger was created for. The ledger stores the tasks that were submitted to that node.
     @Field("founder") public var founder: String
     /// Whether the ledger is available. If false, requests for its tasks fail with 503.
     @Field("available") public var isAvailable: Bool
@@ -39,7 +39,8 @@ public struct FailoverDocument: ResponseDocument {
     @Field("at") public var at: Timestamp
     /// The number of unfinished tasks that the new primary found in its replica.
     @Field("recovered") public var recovered: UInt64
-    /// Nil, like the following fields, if the node does not report the progress of the failover.
+    /// When the new primary last received a message from the old primary. Nil if the node does not report failover
+    /// progress, as are `decidedAt`, `wasRunning`, `firstStart` and `left`.
     @Field("last_heard", "When the new owner of the tasks last heard from the old owner.")
     public var lastHeard: Timestamp?
     @Field("decided_at", "When the new owner detected the failure. Null if it learned of it from a membership change.")
@@ -67,11 +68,11 @@ public struct FailoverDocument: ResponseDocument {
     }
 }
 
-/// A ledger that was lost with all its replicas.
+/// A ledger (a partition of the tasks) that was lost because all its replicas were lost.
 public struct LedgerLossDocument: ResponseDocument {
     @Field("ledger") public var ledger: UInt32
     @Field("primary") public var primary: String
-    /// The number of the view that abandoned the ledger.
+    /// The number of the cluster view in which the ledger was declared lost.
     @Field("view") public var view: UInt64
     /// The last known number of unfinished tasks in the ledger. Nil if unknown.
     @Field("tasks") public var tasks: UInt64?

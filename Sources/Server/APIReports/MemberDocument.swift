@@ -5,7 +5,7 @@ import ApusWire
 
 /// One member in the response of `GET /api/cluster`.
 ///
-/// Size: each property is a member of a released JSON object, and the type has no behavior.
+/// Size: this type has many properties but no behavior, because it mirrors a JSON object of the released API.
 public struct MemberDocument: ResponseDocument {
     public struct Load: ResponseDocument {
         /// The number of tasks that are ready to start.
@@ -29,7 +29,7 @@ public struct MemberDocument: ResponseDocument {
 
         init(_ status: NodeStatus?) {
             number = status?.viewNumber
-            digest = status.map { hexDigest($0.viewDigest) }
+            digest = status.map { hexString(ofDigest: $0.viewDigest) }
         }
     }
 
@@ -37,7 +37,7 @@ public struct MemberDocument: ResponseDocument {
     public struct Registry: ResponseDocument {
         /// Whether the member is connected. Nil if that is unknown or no registry is configured.
         @Field("connected") public var isConnected: Bool?
-        /// The number of outcomes waiting to be written to the registry.
+        /// The number of task outcomes waiting to be written to the registry. Nil if the member did not respond.
         @Field("unwritten_results") public var unwrittenResults: UInt64?
 
         public init() {}
@@ -57,24 +57,27 @@ public struct MemberDocument: ResponseDocument {
         @Field("last_sync_age_seconds") public var lastSyncAgeSeconds: Double?
         /// The duration of the slowest fsync since the process started, in seconds.
         @Field("worst_sync_seconds") public var worstSyncSeconds: Double
-        /// Nil, like `resultLimitBytes`, if the member runs an older version.
+        /// The disk space used by large task results, in bytes. Nil if the member runs an older version, as is
+        /// `resultLimitBytes`.
         @Field("result_bytes", "Bytes of large results stored on this node.") public var resultBytes: UInt64?
         @Field("result_limit_bytes", "The current disk space limit for large results.")
         public var resultLimitBytes: UInt64?
-        /// Nil if the member does not report it.
+        /// The size of the files in the member's work directory, in bytes. Nil if the member does not report this
+        /// value.
         @Field("work_bytes", "Bytes of files that tasks have left in the node's work directory.")
         public var workBytes: UInt64?
 
         public init() {}
     }
 
-    /// The durations of the member's event loop turns since its process started. The member cannot respond to requests
-    /// during a turn.
+    /// The durations of the member's event loop iterations (turns) since its process started. The member cannot respond
+    /// to requests during an iteration.
     public struct Turns: ResponseDocument {
-        /// The 99.9th percentile of the turn duration.
+        /// The 99.9th percentile of the duration of an event loop iteration, in seconds.
         @Field("usual_seconds") public var usualSeconds: Double
         @Field("longest_seconds") public var longestSeconds: Double
-        /// The 99.9th percentile of a turn's working time, which excludes time spent waiting for a CPU core.
+        /// The 99.9th percentile of the working time of an event loop iteration, in seconds. Working time excludes time
+        /// spent waiting for a CPU core.
         @Field("usual_work_seconds") public var usualWorkSeconds: Double
         @Field("longest_work_seconds") public var longestWorkSeconds: Double
 
@@ -92,22 +95,24 @@ public struct MemberDocument: ResponseDocument {
     @Field("peer") public var peer: String
     @Field("gossip") public var gossip: String
     @Field("slots") public var slots: Int
-    /// The number of busy slots. This and the counts below are nil if the member did not respond.
+    /// The number of slots that are running a task. Nil if the member did not respond, as are the member's task counts.
     @Field("busy") public var busy: Int?
     @Field("load") public var load: Load
-    /// The number of completed tasks that the member has recorded since its process started.
+    /// The number of completed tasks that the member has recorded since its process started. Nil if the member did not
+    /// respond.
     @Field("completed") public var completed: UInt64?
     @Field("failed") public var failed: UInt64?
     @Field("duplicates_discarded") public var duplicatesDiscarded: UInt64?
-    /// The number of tasks that the member has run for other owners.
+    /// The number of tasks that the member has run on behalf of other nodes (work stealing). Nil if the member did not
+    /// respond.
     @Field("stolen") public var stolen: UInt64?
-    /// The view that the member has installed.
+    /// The number and digest of the cluster view that the member is using.
     @Field("view") public var view: View
     @Field("voter") public var isVoter: Bool
     /// The age of the information about this member, in seconds.
     @Field("data_age_seconds") public var dataAgeSeconds: Double
     @Field("registry") public var registry: Registry
-    /// The member's disk state. This and the following fields are nil if the member did not respond.
+    /// The member's disk state. Nil if the member did not respond, as are `turns`, `mayStart` and `reachesMajority`.
     @Field("disk") public var disk: Disk?
     @Field(
         "turns",
@@ -120,7 +125,7 @@ public struct MemberDocument: ResponseDocument {
     @Field("unready", "Why the node rejects submissions. Null if it accepts them or did not respond.")
     public var unready: String?
 
-    public static var schema: JSONValue { Schemas.reference("Member") }
+    public static var schema: JSONValue { Schemas.reference(toSchema: "Member") }
 
     public init() {}
 
@@ -166,13 +171,15 @@ extension MemberDocument.Load {
 
 extension MemberDocument.Turns {
     init(_ turns: NodeStatus.Turns) {
-        usualSeconds = Self.seconds(turns.p999)
-        longestSeconds = Self.seconds(turns.longest)
-        usualWorkSeconds = Self.seconds(turns.p999Work)
-        longestWorkSeconds = Self.seconds(turns.longestWork)
+        usualSeconds = Self.fractionalSeconds(of: turns.p999)
+        longestSeconds = Self.fractionalSeconds(of: turns.longest)
+        usualWorkSeconds = Self.fractionalSeconds(of: turns.p999Work)
+        longestWorkSeconds = Self.fractionalSeconds(of: turns.longestWork)
     }
 
-    private static func seconds(_ duration: Duration) -> Double { Double(duration.nanoseconds / 1000) / 1_000_000 }
+    private static func fractionalSeconds(of duration: Duration) -> Double {
+        Double(duration.nanoseconds / 1000) / 1_000_000
+    }
 }
 
 extension MemberDocument.Disk {

@@ -47,7 +47,7 @@ public struct QueueDocument: ResponseDocument {
     public var heldTypes: [String]?
     @Field("missing", schema: Schemas.missing) public var missing: [String]
 
-    public static var schema: JSONValue { Schemas.reference("Queue") }
+    public static var schema: JSONValue { Schemas.reference(toSchema: "Queue") }
 
     public init() {}
 
@@ -64,7 +64,7 @@ public struct QueueDocument: ResponseDocument {
 }
 
 extension QueueDocument {
-    /// Statistics for the last minute, or since the nodes started if that was more recent.
+    /// The queue's statistics for the last minute. The period is shorter if the nodes started less than a minute ago.
     public struct Recent: ResponseDocument {
         /// Percentiles and the mean of a duration, in seconds. The values are nil if there were no samples.
         public struct DurationStats: ResponseDocument {
@@ -104,22 +104,22 @@ extension QueueDocument {
 /// A queue's settings. A nil value means that the setting is unset.
 public struct QueueSettingsDocument: ResponseDocument {
     @Field("paused") public var isPaused: Bool
-    /// The maximum number of unfinished tasks in the whole cluster.
+    /// The maximum number of unfinished tasks in the queue, across the cluster. Nil means no limit.
     @Field("max_length") public var maxLength: Int?
-    /// The approximate size limit for unfinished tasks, in bytes.
+    /// The approximate size limit for the queue's unfinished tasks, in bytes. Nil means no limit.
     @Field("max_bytes") public var maxBytes: Int?
-    /// The default retry limit for tasks that do not set their own.
+    /// The default retry limit for tasks that do not set their own. Nil if the queue sets no default.
     @Field("max_retries") public var maxRetries: Int?
     @Field("retry") public var retry: TaskDocument.Retry?
-    /// The default attempt timeout, in seconds.
+    /// The default attempt timeout, in seconds. Nil if the queue sets no default.
     @Field("timeout") public var timeout: Double?
     @Field("weight") public var weight: Int
-    /// The maximum number of task starts per second in the whole cluster.
+    /// The maximum number of task starts per second, across the cluster. Nil means no limit.
     @Field("rate_limit") public var rateLimit: Double?
-    /// The maximum number of running tasks in the whole cluster.
+    /// The maximum number of running tasks in the queue, across the cluster. Nil means no limit.
     @Field("concurrency") public var concurrency: Int?
 
-    public static var schema: JSONValue { Schemas.reference("QueueSettings") }
+    public static var schema: JSONValue { Schemas.reference(toSchema: "QueueSettings") }
 
     public init() {}
 

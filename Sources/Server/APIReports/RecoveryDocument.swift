@@ -7,7 +7,7 @@ public import ApusService
 public struct RecoveryDocument: ResponseDocument {
     public struct Ledger: ResponseDocument {
         @Field("id") public var id: UInt32
-        /// The node for which the ledger was created, and at which its tasks were submitted.
+        /// The node that the ledger was created for. The ledger stores the tasks that were submitted to that node.
         @Field("founder") public var founder: String
         @Field("primary") public var primary: String
         @Field("replicas", "All nodes that hold an up-to-date replica of this task partition.")

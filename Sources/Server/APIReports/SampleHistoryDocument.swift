@@ -6,11 +6,11 @@ public import ApusService
 /// for missing samples.
 public struct SampleHistoryDocument: ResponseDocument {
     public struct Node: ResponseDocument {
-        /// The number of tasks that completed in each second. `failed` and `accepted` are counted in the same way.
+        /// The number of tasks that completed in each second, with nil for seconds that have no sample.
         @Field("done", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var done: [UInt32?]
         @Field("failed", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var failed: [UInt32?]
         @Field("accepted", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var accepted: [UInt32?]
-        /// The number of ready tasks at the end of each second.
+        /// The number of ready tasks at the end of each second, with nil for seconds that have no sample.
         @Field("ready", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var ready: [UInt32?]
         @Field("running", schema: Schemas.array(Schemas.nullable(Schemas.number))) public var running: [UInt32?]
         @Field("oldest", "How long the oldest ready task had been waiting, in seconds.") public var oldest: [Double?]
@@ -26,6 +26,8 @@ public struct SampleHistoryDocument: ResponseDocument {
 
     public init() {}
 
+    /// Creates the response for a period of `seconds` seconds.
+    ///
     /// - Parameter until: The end of the last sampled second.
     public init(_ history: ClusterSamples, seconds: Int, until: Timestamp) {
         let first = until.milliseconds / 1000 - Int64(seconds)

@@ -7,7 +7,7 @@ public struct ScalingDocument: ResponseDocument {
     public struct Queue: ResponseDocument {
         @Field("name") public var name: String
         @Field("arrival_rate", "Tasks submitted per second.") public var arrivalRate: Double
-        /// Nil if no task has run.
+        /// The estimated run time of one task, in seconds. Nil if no task has run.
         @Field(
             "run_seconds",
             "Mean task run time over the last minute. If no task finished in that minute, this is the run time so far of the longest-running task."
@@ -45,13 +45,16 @@ public struct ScalingDocument: ResponseDocument {
         "Nodes needed at the current number of slots per node. At least 3, because nodes also store replicas.")
     public var nodesWanted: Int
     @Field("queues") public var queues: [Queue]
-    /// Always empty, because the request fails if any node does not respond.
+    /// The nodes that did not respond. Always empty in a successful response, because the request fails if any node
+    /// does not respond.
     @Field("missing", schema: Schemas.missing) public var missing: [String]
 
     public init() {}
 
-    /// - Parameter name: If set, lists only this queue. An unknown queue is listed as idle, because KEDA treats a
-    ///   missing value as an error.
+    /// Creates the response from a scaling report.
+    ///
+    /// - Parameter name: If set, the response lists only this queue. An unknown queue is listed as idle, because the
+    ///   KEDA autoscaler treats a missing value as an error.
     public init(_ report: ScalingReport, only name: String? = nil) {
         slots = report.slots
         slotsWanted = report.desiredSlots

@@ -12,7 +12,9 @@ public struct SchedulesDocument: Hashable, Sendable, Decodable, JSONWritable {
 
     public init(_ reports: [ScheduleReport]) { schedules = reports.map(ScheduleDocument.init) }
 
-    public func write(to json: inout JSONWriter) { json.writeObject(CodingKeys.self) { $0.put(.schedules, schedules) } }
+    public func write(to json: inout JSONWriter) {
+        json.writeObject(keyedBy: CodingKeys.self) { $0.writeMember(.schedules, schedules) }
+    }
 }
 
 /// The response body of `GET /api/schedules/{schedule}`. Settable fields have the same names and formats as in the
@@ -36,24 +38,24 @@ public struct ScheduleDocument: Hashable, Sendable, Decodable {
     public var name: String
     public var cron: String?
     public var timeZone: String?
-    /// The time between firings, in seconds. Nil for a cron schedule.
+    /// The time between the schedule's runs, in seconds. Nil for a cron schedule.
     public var interval: Double?
-    /// The maximum random delay of each firing, in seconds.
+    /// The maximum random delay of each run, in seconds.
     public var jitter: Double
     public var overlap: String
     public var catchUp: String
     public var isPaused: Bool
-    /// The task that the schedule submits. A null field takes the queue's default at the time of each firing.
+    /// The task that the schedule submits. A null field takes the queue's default each time the schedule runs.
     public var task: SubmissionDocument
     public var version: UInt64
     public var createdAt: Timestamp
     public var changedAt: Timestamp
     public var next: [Timestamp]
     public var home: String?
-    /// The most recent firings, newest first.
+    /// The schedule's most recent runs, including skipped runs, newest first.
     public var recent: [Firing]
-    /// Firings that could not be triggered in time, newest first. Nil in the response of a node that runs an older
-    /// version.
+    /// The due times of runs that could not be triggered in time, newest first. Nil in the response of a node that runs
+    /// an older version.
     public var missed: [Timestamp]?
     public var problem: String?
 
@@ -97,35 +99,35 @@ public struct ScheduleDocument: Hashable, Sendable, Decodable {
     /// A `PUT` request body that recreates the schedule with its current settings.
     public var body: [UInt8] {
         var writer = JSONWriter()
-        writer.writeObject(CodingKeys.self) { writeSettableFields(into: &$0) }
+        writer.writeObject(keyedBy: CodingKeys.self) { writeSettableFields(into: &$0) }
         return writer.bytes
     }
 
     private func writeSettableFields(into object: inout JSONObjectWriter<CodingKeys>) {
-        object.put(.cron, cron)
-        object.put(.timeZone, timeZone)
-        object.put(.interval, interval)
-        object.put(.jitter, jitter)
-        object.put(.overlap, overlap)
-        object.put(.catchUp, catchUp)
-        object.put(.isPaused, isPaused)
-        object.put(.task) { task.write(to: &$0, withNulls: true) }
+        object.writeMember(.cron, cron)
+        object.writeMember(.timeZone, timeZone)
+        object.writeMember(.interval, interval)
+        object.writeMember(.jitter, jitter)
+        object.writeMember(.overlap, overlap)
+        object.writeMember(.catchUp, catchUp)
+        object.writeMember(.isPaused, isPaused)
+        object.writeMember(.task) { task.write(to: &$0, includingNulls: true) }
     }
 }
 
 extension ScheduleDocument: JSONWritable {
     public func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.name, name)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.name, name)
             writeSettableFields(into: &object)
-            object.put(.version, version)
-            object.put(.createdAt, createdAt)
-            object.put(.changedAt, changedAt)
-            object.put(.next, next)
-            object.put(.home, home)
-            object.put(.recent, recent)
-            object.put(.missed, missed ?? [])
-            object.put(.problem, problem)
+            object.writeMember(.version, version)
+            object.writeMember(.createdAt, createdAt)
+            object.writeMember(.changedAt, changedAt)
+            object.writeMember(.next, next)
+            object.writeMember(.home, home)
+            object.writeMember(.recent, recent)
+            object.writeMember(.missed, missed ?? [])
+            object.writeMember(.problem, problem)
         }
     }
 }

@@ -107,7 +107,7 @@ public struct TaskExplanationDocument: ResponseDocument {
         "status", "The task's status. Null if the node that owns the task is unreachable or no longer stores it.",
         schema: Schemas.status)
     public var status: String?
-    /// The node that owns the task.
+    /// The node that owns the task. Nil if the owner is unknown or did not provide the task's state.
     @Field("node") public var node: String?
     @Field("reason", schema: Schemas.stringEnum(Explanation.Reason.allCases.map(\.rawValue)))
     public var reason: String

@@ -14,7 +14,8 @@ public struct TaskTypeStatsDocument: Hashable, Sendable, Decodable {
 
     enum CodingKeys: String, CodingKey { case types = "task_types" }
 
-    /// Statistics for the last minute, or since the nodes started if that was more recent.
+    /// The task type's statistics for the last minute. The period is shorter if the nodes started less than a minute
+    /// ago.
     public struct Recent: ResponseDocument {
         @Field("seconds", "Length of the measurement window, in seconds.") public var seconds: Double
         @Field("completion_rate", "Attempts completed per second.") public var completionRate: Double

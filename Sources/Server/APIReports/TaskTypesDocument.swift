@@ -68,7 +68,7 @@ public struct TypeSettingsDocument: ResponseDocument {
         }
     }
 
-    // The request's schema uses the same two descriptions.
+    // `endpointDescription` and `concurrencyDescription` are shared with the schema of the `PATCH` request body.
     package static let endpointDescription =
         "If set, nodes run tasks of this type by sending them to this URL in a POST request."
     package static let concurrencyDescription =
@@ -78,7 +78,7 @@ public struct TypeSettingsDocument: ResponseDocument {
     @Field("concurrency_per_node", Self.concurrencyDescription) var concurrency: UInt32?
     @Field("breaker") var breaker: Breaker?
 
-    public static var schema: JSONValue { Schemas.reference("TaskTypeSettings") }
+    public static var schema: JSONValue { Schemas.reference(toSchema: "TaskTypeSettings") }
 
     public init() {}
 

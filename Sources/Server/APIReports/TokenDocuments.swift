@@ -13,7 +13,7 @@ public struct TokenDocument: ResponseDocument {
     @Field("created_at") public var createdAt: Timestamp
     @Field("expires_at") public var expiresAt: Timestamp?
 
-    public static var schema: JSONValue { Schemas.reference("Token") }
+    public static var schema: JSONValue { Schemas.reference(toSchema: "Token") }
 
     public init() {}
 

@@ -30,7 +30,7 @@ public struct WorkerDocument: ResponseDocument {
     @Field("library") public var library: String?
     @Field("task_types") public var taskTypes: [String]
     @Field("queues", "The queues that the worker serves. Empty means all.") public var queues: [String]
-    /// Nil if unknown.
+    /// The number of tasks that the worker can run concurrently. Nil if unknown.
     @Field("slots", "The number of tasks that the worker can run concurrently.") public var slots: Int?
     @Field("busy") public var busy: Int
     @Field(
@@ -43,9 +43,10 @@ public struct WorkerDocument: ResponseDocument {
         "True if several processes use this worker name, which makes them lose their leases to each other.")
     public var isShared: Bool
     @Field("running", "The worker's 10 longest-running tasks.") public var running: [Run]
-    /// Nil if only the owners of its tasks know the worker.
+    /// The node that received the worker's last request. Nil if the worker is known only from the tasks that it is
+    /// running.
     @Field("node", "The node that received the worker's last request.") public var node: String?
-    /// Seconds since the worker's last request.
+    /// The number of seconds since the worker's last request. Nil if unknown.
     @Field("last_heard_age_seconds") public var lastHeardAgeSeconds: Double?
 
     public init() {}

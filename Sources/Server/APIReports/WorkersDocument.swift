@@ -64,7 +64,8 @@ extension WorkersDocument.Slot {
 }
 
 extension WorkersDocument {
-    /// Removes all task IDs, because a restricted token must not learn the IDs of tasks outside its patterns.
+    /// Removes all task IDs, because a token that is restricted to certain queues or task types must not learn the IDs
+    /// of other tasks.
     public mutating func removeTaskIDs() {
         for node in nodes.indices {
             for slot in nodes[node].slots.indices { nodes[node].slots[slot].taskID = nil }

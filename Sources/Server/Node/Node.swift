@@ -25,16 +25,16 @@ public final class Node: Sendable {
     /// The network on which the HTTP server accepts clients.
     public let clientNetwork: any StreamNetwork
 
-    /// Locks and reads the data directory, and persists the generation of this start.
+    /// Locks and reads the data directory, and persists this process's generation number.
     ///
     /// - Parameters:
-    ///   - url: The Redis address, or nil to use only the seeds.
+    ///   - redisURL: The Redis address, or nil to use only the seeds.
     ///   - handlers: The task handlers that the node runs.
-    ///   - held: The lock on the data directory, if the caller already holds it.
+    ///   - heldLock: The lock on the data directory if the caller already holds it, or nil to acquire the lock here.
     /// - Throws: An error if the data directory is unusable or the event loop cannot be created.
     public init(
-        _ configuration: NodeConfiguration, registry url: RedisURL?, handlers: [any TaskHandler],
-        lock held: DirectoryLock? = nil, logger: Logger
+        _ configuration: NodeConfiguration, registry redisURL: RedisURL?, handlers: [any TaskHandler],
+        lock heldLock: DirectoryLock? = nil, logger: Logger
     ) throws {
         var random = SystemRandomNumberGenerator()
         let loop = try EventLoop(name: "apus-loop")
@@ -48,9 +48,9 @@ public final class Node: Sendable {
                 atPath: configuration.workDirectory, withIntermediateDirectories: true,
                 attributes: [.posixPermissions: 0o700])
         }
-        lock = try held ?? DirectoryLock(configuration.dataDirectory)
+        lock = try heldLock ?? DirectoryLock(configuration.dataDirectory)
         let volume = DiskVolume(configuration.dataDirectory, on: loop, usesIOUring: configuration.usesIOUring)
-        if let kind = NetworkFileSystem.name(of: configuration.dataDirectory) {
+        if let kind = NetworkFileSystem.name(forDirectory: configuration.dataDirectory) {
             logger.warning(
                 "the data directory is on a network file system, where a partition can let a second process take its lock and corrupt the journal; use a local disk",
                 metadata: ["folder": "\(configuration.dataDirectory)", "kind": "\(kind)"])
@@ -58,31 +58,32 @@ public final class Node: Sendable {
         let stored = try StoredNode(configuration, volume: volume, on: loop, seed: random.next(), logger: logger)
         // Fail early if a new node has no disk space, because it would otherwise wait for space without any visible
         // error.
-        if stored.journal.isNew { try volume.checkFreeSpace(configuration.journalSegmentBytes) }
-        // Connections to vanished hosts would exhaust the link and client limits. Keep-alive closes them after 30 s and
-        // three probes.
+        if stored.journal.isNew { try volume.requireFreeSpace(configuration.journalSegmentBytes) }
+        // Use TCP keep-alive, because connections to vanished hosts would otherwise exhaust the peer and client
+        // connection limits. Such a connection is closed after 30 s of silence and three failed probes.
         let network = TCPNetwork(
             on: loop, keepAlive: TCPNetwork.KeepAlive(idle: .seconds(30), interval: .seconds(10), probes: 3))
         let authenticator = try PeerAuthenticator(configuration, view: stored.record.view, scheduler: loop)
         let links = authenticator.makeLinks(
             PeerLinks.Settings(
                 address: configuration.peer, clusterName: configuration.cluster,
-                node: NodeCore.identity(configuration, stored), cluster: stored.record.view?.cluster,
+                node: NodeCore.nodeID(for: configuration, storedState: stored), cluster: stored.record.view?.cluster,
                 seed: random.next()), on: network)
         clientNetwork = network
         let registry: any Registry =
-            if let url {
-                RedisRegistry(on: loop, url: url, cluster: configuration.cluster, seed: random.next())
+            if let redisURL {
+                RedisRegistry(on: loop, url: redisURL, cluster: configuration.cluster, seed: random.next())
             } else {
                 StaticRegistry(scheduler: loop)
             }
         let discards = DispatchQueue(label: "apus.discard", qos: .utility)
         spareMemory = MemoryTrimmer(on: discards)
-        workFiles = WorkFiles(configuration.workDirectory, age: configuration.fileRetention, logger: logger)
+        workFiles = WorkFiles(
+            directory: configuration.workDirectory, retention: configuration.fileRetention, logger: logger)
         var platform = NodePlatform(
             scheduler: loop, transport: links, authenticator: authenticator, registry: registry, volume: volume,
             results: DiskVolume(configuration.dataDirectory, on: loop),
-            history: HistoryPlatform(in: configuration.dataDirectory),
+            history: HistoryPlatform(dataDirectory: configuration.dataDirectory),
             openGossip: { received, unreachable in
                 try UDPSocket(
                     on: loop, bind: configuration.gossip, onReceive: { received($0, $1) },
@@ -120,11 +121,11 @@ public final class Node: Sendable {
     }
 
     /// Stops accepting work, hands over the node's ledgers, finishes running tasks and leaves the cluster. After
-    /// `limit`, any remaining work fails over as if the node had died.
+    /// `timeout`, any remaining work fails over as if the node had died.
     ///
     /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
-    public func leave(within limit: Duration, beforeLeaving: () async -> Void = {}) async {
-        await core.leave(within: limit, beforeLeaving: beforeLeaving)
+    public func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async {
+        await core.leave(within: timeout, beforeLeaving: beforeLeaving)
     }
 
     /// Replaces the seeds with newly resolved addresses and contacts them.
@@ -132,7 +133,9 @@ public final class Node: Sendable {
 
     /// Applies a reloaded cluster key file. If the file is invalid, the node keeps its current keys and raises a
     /// warning.
-    public func setKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) { loop.execute { [core] in core.setKeys(keys) } }
+    public func setClusterKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) {
+        loop.execute { [core] in core.applyReloadedClusterKeys(keys) }
+    }
 
     public func stop() async {
         await core.stop()
@@ -140,12 +143,12 @@ public final class Node: Sendable {
         lock.release()
     }
 
-    /// The failure that prevents even a graceful handover. Nil if there is none, including when a client requested a
-    /// shutdown.
+    /// A description of the failure that forces the node to stop without handing over its work. Nil while the node is
+    /// healthy, and during a requested shutdown.
     public var fatalFailure: String? { core.fatalFailure }
 
-    /// Makes `waitForStopReason` return, because the node is about to shut down anyway.
-    public func cancelStopWait() { core.cancelStopWait() }
+    /// Makes `waitForStopReason` return. Call this when the node is about to be shut down anyway.
+    public func cancelWaitForStopReason() { core.cancelWaitForStopReason() }
 
     /// Waits until the node must stop, and returns the reason.
     public func waitForStopReason() async -> String { await core.waitForStopReason() }

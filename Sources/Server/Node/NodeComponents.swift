@@ -52,7 +52,7 @@ final class NodeComponents: Sendable {
     }
 }
 
-// The classes are called directly, without an actor hop. Debug builds assert that the caller is on the event loop.
+// Accessors for the components that are not actors. They may be used only on the event loop, which debug builds assert.
 extension NodeContext {
     var views: ViewDriver { componentsOnLoop.views }
     var fence: PermitManager { componentsOnLoop.fence }

@@ -31,11 +31,11 @@ public struct NodeConfiguration: Sendable {
     public var maxQueuedBytes: Int
     /// The number of replicas of each task. Only the value of the node that bootstraps the cluster applies.
     public var copies: UInt8
-    /// The node rejects submissions that fewer nodes than this would hold.
+    /// The minimum number of replicas for a new task. The node rejects submissions while it has fewer replicas.
     public var minCopies = 1
     /// The point at which a journal entry counts as durable.
     public var sync: SyncPolicy
-    /// The behavior of a node that loses the other node of a two-node cluster and has no tiebreaker.
+    /// What a node of a two-node cluster does when it loses contact with the other node and has no Redis tiebreaker.
     public var onPartition: PartitionPolicy
     /// The cluster keys at startup, or nil if there are none. A cluster that is bootstrapped with a key rejects nodes
     /// without it.
@@ -43,11 +43,11 @@ public struct NodeConfiguration: Sendable {
     /// Whether the operator declared the network trusted. The node then joins without a key and does not warn about
     /// unauthenticated ports.
     public var isTrustedNetwork = false
-    /// A second HTTP address that rejects modifying requests.
+    /// A second HTTP address that rejects modifying requests, or nil if there is none.
     public var readOnlyHTTP: Address?
-    /// This node requires tokens regardless of the cluster's setting.
+    /// Whether this node requires API tokens regardless of the cluster's setting.
     public var alwaysRequiresTokens = false
-    /// Results above this size are stored as files on several nodes instead of in the ledger. At most
+    /// The size in bytes above which a result is stored as files on several nodes instead of in the ledger. At most
     /// `Limits.inlineResultBytes`.
     public var inlineResultBytes = Limits.inlineResultBytes
     /// The interval at which large results are verified against their checksums.
@@ -58,7 +58,8 @@ public struct NodeConfiguration: Sendable {
     public var metricsQueues = 50
     /// The disk space limit for the archive of finished tasks. Zero disables the archive.
     public var archiveBytes = 256 << 20
-    /// The URL template that dashboard charts link to, with `{type}`, `{queue}`, `{from}` and `{to}` placeholders.
+    /// The Grafana URL template that dashboard charts link to, with `{type}`, `{queue}`, `{from}` and `{to}`
+    /// placeholders. Nil disables the links.
     public var grafana: String?
     /// Whether the journal writes through io_uring where the kernel allows it.
     public var usesIOUring = true
@@ -72,8 +73,8 @@ public struct NodeConfiguration: Sendable {
     public var verifiesEncoding = Self.isDebugBuild
     /// The approximate size limit for one ledger's idempotency keys. Nil derives the limit from `maxQueuedBytes`.
     public var maxKeyBytes: Int?
-    /// The number of ledgers of departed nodes above which new nodes take over the oldest one instead of creating a
-    /// ledger.
+    /// How many ledgers of departed nodes the cluster tolerates. Above this number, a new node takes over the oldest
+    /// such ledger instead of creating its own.
     public var spareLedgers = Limits.spareLedgers
     /// The limits on the finished tasks that a ledger retains.
     public var retention = Retention()
@@ -81,7 +82,7 @@ public struct NodeConfiguration: Sendable {
     public var fileRetention: Duration?
     /// How long a task type is remembered after the last worker served it.
     public var typeRetention = Limits.workerTypeRetention
-    /// How long the idempotency key of a schedule firing is retained, in milliseconds.
+    /// How long the idempotency key of each scheduled run is retained, in milliseconds.
     public var firingKeyRetention = Limits.firingKeyMilliseconds
     /// How long departed nodes are remembered.
     public var memberRetention = Duration.seconds(86_400)
@@ -91,8 +92,8 @@ public struct NodeConfiguration: Sendable {
     public var logLoss: (@Sendable () -> DroppedLogLines)?
     /// Returns the state of the HTTPS certificate. Nil for plain HTTP. Called on the event loop.
     public var certificate: (@Sendable () -> CertificateState)?
-    /// Called on the event loop when the outcome of an owned task is committed. May be called again for the same task
-    /// after a failover.
+    /// A callback that runs on the event loop when the outcome of a task that this node owns is committed. After a
+    /// failover, it can run again for the same task. Nil if there is no callback.
     public var onTaskFinished: (@Sendable (TaskRecord, _ now: Timestamp) -> Void)?
 
     private static var isDebugBuild: Bool {
@@ -104,9 +105,9 @@ public struct NodeConfiguration: Sendable {
     }
 
     public enum PartitionPolicy: String, Sendable, CaseIterable {
-        /// Continue alone if the other process has provably exited.
+        /// Continues alone, but only if the other node's process has provably exited.
         case survive
-        /// Always wait for the other node.
+        /// Stops accepting and starting tasks until the other node returns.
         case stop
     }
 

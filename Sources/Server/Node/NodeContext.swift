@@ -21,7 +21,8 @@ final class NodeContext: Sendable {
     let capabilities: ClusterCapabilities
     let workerPresence = WorkerPresence()
     let tokenless = UnauthenticatedHosts()
-    /// Open while this node holds a permit, even while it drains.
+    /// The period during which a majority of the voters has confirmed this node. Unlike `PermitManager.gate`, this
+    /// window stays open while the node drains.
     let permit = PermitWindow()
     let unauthenticatedPeers = UnauthenticatedPeerLog()
     let startupReadiness = StartupReadiness()
@@ -39,8 +40,8 @@ final class NodeContext: Sendable {
         var seeds: [Seed]
     }
     private let shared: Mutex<Shared>
-    /// Not guarded by a lock, because every call between components reads it. It is set before any component runs and
-    /// cleared after all have stopped.
+    /// The storage behind `components`. It has no lock, because every call between components reads it. That is safe
+    /// because it is set before any component runs and cleared after all have stopped.
     nonisolated(unsafe) private var storedComponents: NodeComponents?
 
     init(
@@ -56,7 +57,7 @@ final class NodeContext: Sendable {
         self.logger = logger
         links = LinkTable(clock: platform.scheduler)
         capabilities = ClusterCapabilities(clock: platform.scheduler)
-        meters = NodeMeters(queues: configuration.metricsQueues)
+        meters = NodeMeters(maxMeteredQueues: configuration.metricsQueues)
         ignored = IgnoredErrors(logger: logger)
         shared = Mutex(Shared(identity: identity, seeds: configuration.seeds))
     }
@@ -83,7 +84,7 @@ final class NodeContext: Sendable {
         set { shared.withLock { $0.seeds = newValue } }
     }
 
-    /// The installed view, or the view that was on disk at startup.
+    /// The installed view, or the view that was on disk at startup. Nil if this node has never joined a cluster.
     var view: View? {
         get { shared.withLock { $0.view } }
         set {
@@ -98,8 +99,8 @@ final class NodeContext: Sendable {
         }
     }
 
-    /// The API token rules. They are updated together with `view`, and therefore before any component learns of the new
-    /// view.
+    /// The API token rules from `view`, or nil if there is no view. They change together with `view`, before any
+    /// component learns of the new view.
     var tokenRules: TokenRules? { shared.withLock { $0.tokenRules } }
 
     /// The settings of the view that this process has installed, or nil if it has installed none.
@@ -145,7 +146,7 @@ final class NodeContext: Sendable {
 
     /// Runs `operation` on the event loop, and returns the value that it passes to its completion handler. The
     /// operation must call the handler exactly once.
-    func awaitOnLoop<Value: Sendable>(
+    func awaitCallbackOnLoop<Value: Sendable>(
         _ operation: @escaping @Sendable (@escaping @Sendable (Value) -> Void) -> Void
     ) async -> Value {
         await withCheckedContinuation { continuation in

@@ -6,7 +6,8 @@ package import ApusViews
 package import Logging
 import Synchronization
 
-/// Assembles a node's components on a given platform and controls their lifecycle, which `Node` describes.
+/// Assembles a node's components on a real or simulated platform, and starts and stops them. See `Node` for the
+/// lifecycle.
 ///
 /// The simulator runs this type unchanged.
 package final class NodeCore: Sendable {
@@ -19,7 +20,7 @@ package final class NodeCore: Sendable {
     }
 
     /// Returns the node's identity, which the transport needs before the node is created.
-    package static func identity(_ configuration: NodeConfiguration, _ stored: StoredNode) -> NodeID {
+    package static func nodeID(for configuration: NodeConfiguration, storedState stored: StoredNode) -> NodeID {
         NodeID(name: configuration.name, generation: stored.record.generation)
     }
 
@@ -33,21 +34,25 @@ package final class NodeCore: Sendable {
         handlers: [any TaskHandler], logger: Logger
     ) {
         var random = SeededGenerator(seed: platform.seed)
-        func advertised(_ address: Address) -> Address { Address(host: configuration.advertise, port: address.port) }
+        func advertisedAddress(for address: Address) -> Address {
+            Address(host: configuration.advertise, port: address.port)
+        }
         let profile = MemberProfile(
-            gossip: advertised(configuration.gossip), peer: advertised(configuration.peer),
-            http: advertised(configuration.http), disk: stored.disk, store: stored.store,
+            gossip: advertisedAddress(for: configuration.gossip), peer: advertisedAddress(for: configuration.peer),
+            http: advertisedAddress(for: configuration.http), disk: stored.disk, store: stored.store,
             slots: UInt16(clamping: configuration.slots))
         context = NodeContext(
-            configuration: configuration, identity: Self.identity(configuration, stored), profile: profile,
+            configuration: configuration, identity: Self.nodeID(for: configuration, storedState: stored),
+            profile: profile,
             platform: platform, logger: logger)
         context.components = NodeComponents(
-            membership: GossipActor(context, known: stored.record.view, seed: random.next()),
-            views: ViewDriver(context, record: stored.record, former: stored.previousGeneration, seed: random.next()),
+            membership: GossipActor(context, storedView: stored.record.view, seed: random.next()),
+            views: ViewDriver(
+                context, record: stored.record, previousGeneration: stored.previousGeneration, seed: random.next()),
             queue: OwnedQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next()),
             replicas: Replicas(context, recovered: stored.ledgers, closed: stored.closed),
             ledgerWriter: LedgerWriter(context, recovered: stored.journal),
-            fence: PermitManager(context, known: stored.record.view),
+            fence: PermitManager(context, storedView: stored.record.view),
             slots: SlotPool(context, handlers: handlers, seed: random.next()),
             registry: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
@@ -65,22 +70,23 @@ package final class NodeCore: Sendable {
     /// `HealthService.notReadyReason`.
     package func start() async throws {
         await context.components.ledgerWriter.open(on: context.loop)
-        // Restore the view before the transport starts, so that no primary can reach an unfenced replica.
-        await onLoop { [context] in
+        // Restore the view before the transport starts, so that the replicas reject outdated primaries from the first
+        // message on.
+        await runOnEventLoop { [context] in
             context.authenticator.onRejection = { [weak context] reason in
-                context?.ignore(reason, at: .clusterKey, "the connection was closed", raisesWarning: false)
+                context?.ignore(reason, at: .clusterKey, effect: "the connection was closed", raisesWarning: false)
             }
             guard let view = context.view else { return }
             context.replicas.restoreView(view)
         }
         _ = try await context.transport.start(delegate: RPCDispatcher(context))
-        try await onLoop { [self] in
+        try await runOnEventLoop { [self] in
             let actors = context.components
             let channel = try context.platform.openGossip(
                 { bytes, address in actors.membership.onLoop { $0.receive(bytes, from: address) } },
                 { address in actors.membership.onLoop { $0.handle(.portUnreachable(address)) } })
             context.platform.observePauses(Limits.permitPauseThreshold) { [context] gap in
-                context.fence.handlePause(lasting: gap)
+                context.fence.revokePermitAfterProcessPause(lasting: gap)
             }
             actors.membership.onLoop { $0.start(channel) }
             context.views.start()
@@ -105,14 +111,14 @@ package final class NodeCore: Sendable {
     }
 
     /// Stops accepting work, hands over the node's ledgers, finishes running tasks and leaves the cluster. After
-    /// `limit`, any remaining work fails over as if the node had died. Does not announce the departure if the node has
-    /// a `fatalFailure`.
+    /// `timeout`, any remaining work fails over as if the node had died. Does not announce the departure if the node
+    /// has a `fatalFailure`.
     ///
     /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
-    package func leave(within limit: Duration, beforeLeaving: () async -> Void = {}) async {
+    package func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async {
         let actors = context.components
-        let deadline = context.now + limit
-        await onLoop {
+        let deadline = context.now + timeout
+        await runOnEventLoop {
             actors.queue.onLoop { $0.drain() }
             actors.slots.onLoop { $0.drain() }
         }
@@ -120,7 +126,7 @@ package final class NodeCore: Sendable {
         // node a new ledger.
         var idleChecks = 0
         while idleChecks < 2, context.now < deadline {
-            let isDone = await onLoop { [context] in
+            let isDone = await runOnEventLoop { [context] in
                 // Without a live peer, outcomes cannot be committed, so wait only for running handlers.
                 let isSettled = actors.slots.onLoop {
                     $0.isIdle || !$0.isBusy && !context.views.hasLivePeer
@@ -143,7 +149,7 @@ package final class NodeCore: Sendable {
     /// method returns.
     package func stop() async {
         let actors = context.components
-        await onLoop { [context] in
+        await runOnEventLoop { [context] in
             actors.registry.onLoop { $0.stop() }
             context.results.stop()
             actors.workerRequests.onLoop { $0.stop() }
@@ -160,11 +166,11 @@ package final class NodeCore: Sendable {
         await context.transport.shutdown()
     }
 
-    /// Records why the node must stop and wakes the waiters. The first reason wins, except that a later reason replaces
-    /// a graceful stop.
-    func requestStop(_ reason: String) {
+    /// Records why the node must stop, and resumes the callers of `waitForStopReason`. A recorded failure is never
+    /// overwritten, but a request for a graceful shutdown can be.
+    func requestStop(reason: String) {
         let waiters = stopState.withLock { stopState -> [CheckedContinuation<String, Never>] in
-            guard stopState.reason.map({ Self.isGracefulStop($0) }) ?? true else { return [] }
+            guard stopState.reason.map({ Self.isGracefulStopReason($0) }) ?? true else { return [] }
             stopState.reason = reason
             defer { stopState.waiters = [] }
             return stopState.waiters
@@ -176,15 +182,16 @@ package final class NodeCore: Sendable {
     package static let leaveRequestedByClient = "asked to leave"
 
     private static let leaveRequestedLocally = "told to leave"
-    private static func isGracefulStop(_ reason: String) -> Bool {
+    private static func isGracefulStopReason(_ reason: String) -> Bool {
         reason == leaveRequestedByClient || reason == leaveRequestedLocally
     }
 
-    /// Makes `waitForStopReason` return, because the node is about to shut down anyway.
-    package func cancelStopWait() { requestStop(Self.leaveRequestedLocally) }
+    /// Makes `waitForStopReason` return. Call this when the node is about to be shut down anyway.
+    package func cancelWaitForStopReason() { requestStop(reason: Self.leaveRequestedLocally) }
 
-    /// The failure that prevents even a graceful handover, or nil if there is none.
-    package var fatalFailure: String? { stopReason.flatMap { Self.isGracefulStop($0) ? nil : $0 } }
+    /// A description of the failure that forces the node to stop without handing over its work, or nil if there is
+    /// none.
+    package var fatalFailure: String? { stopReason.flatMap { Self.isGracefulStopReason($0) ? nil : $0 } }
 
     /// Why the node must stop, or nil while it can continue.
     package var stopReason: String? { stopState.withLock { $0.reason } }
@@ -214,13 +221,13 @@ package final class NodeCore: Sendable {
         }
     }
 
-    private func onLoop<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
+    private func runOnEventLoop<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
         await withCheckedContinuation { continuation in
             context.scheduler.execute { continuation.resume(returning: body()) }
         }
     }
 
-    private func onLoop<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
+    private func runOnEventLoop<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
         try await withCheckedThrowingContinuation { continuation in
             context.scheduler.execute { continuation.resume(with: Result { try body() }) }
         }
@@ -234,12 +241,13 @@ extension NodeCore {
     package var identity: NodeID { context.identity }
     package var profile: MemberProfile { context.profile }
 
-    /// The installed view.
+    /// The installed view, or nil if this node has not joined a cluster.
     package var view: View? { context.view }
 
     package var isConfirmed: Bool { context.views.isConfirmed }
 
-    /// Whether the node may start a task now: a confirmed view lists it, it holds a permit, and it is not draining.
+    /// Whether the node may start a task now: it is in the current view, a majority of the voters has recently
+    /// confirmed it, and it is not draining.
     package var mayStart: Bool {
         isConfirmed && !context.components.queue.onLoop { $0.isDraining }
             && context.fence.isValid
@@ -248,24 +256,25 @@ extension NodeCore {
     /// The ledgers that this node is the primary of, with their terms, commit positions and tasks.
     package var servedLedgers: [ServedLedger] {
         context.components.queue.onLoop { queue in
-            queue.owner.ownedLedgers.compactMap { queue.owner.servedLedger($0) }
+            queue.owner.ownedLedgers.compactMap { queue.owner.primaryState(of: $0) }
         }
     }
 
+    /// A description of the first internal invariant that the queue's state violates, or nil if all invariants hold.
     /// See `TaskOwner.firstInvariantViolation`.
     package var derivedFault: String? { context.components.queue.onLoop { $0.owner.firstInvariantViolation() } }
 
-    /// Returns why an owned task is not running.
+    /// Returns why a task is not running, or nil if this node does not own the task.
     package func waitCause(of id: TaskID) -> WaitCause? {
         context.components.queue.onLoop { queue in
             queue.owner.task(id).map { queue.owner.waitCause(of: $0, at: context.now) }
         }
     }
 
-    /// Returns the problem that blocks a schedule's next firing. Nil if there is none, or if this node is not the
-    /// schedule's home.
-    package func firingBlocker(ofSchedule name: String) -> String? {
-        context.schedules.statuses(named: name).first?.problem
+    /// Returns the problem that blocks a schedule's next run. Nil if there is none, or if another node runs the
+    /// schedule.
+    package func problemBlockingNextRun(ofSchedule name: String) -> String? {
+        context.schedules.statuses(ofScheduleNamed: name).first?.problem
     }
 
     /// The backup replicas on this node, sorted by ledger ID.
@@ -287,7 +296,7 @@ extension NodeCore {
             ).merging(
                 [
                     "tasks": queue.owner.ownedLedgers.reduce(0) {
-                        $0 + (queue.owner.servedLedger($1)?.copy.state.tasks.count ?? 0)
+                        $0 + (queue.owner.primaryState(of: $1)?.copy.state.tasks.count ?? 0)
                     },
                     "keys": queue.owner.inspector.keySummary.count,
                     "outcomes": queue.owner.inspector.outcomeSummary.count,
@@ -301,7 +310,7 @@ extension NodeCore {
         return queue.merging(others, uniquingKeysWith: { first, _ in first })
     }
 
-    /// The nodes that this node attributes to another cluster with the same name.
+    /// The names of the nodes that have contacted this node from a different cluster with the same cluster name.
     package var foreignNodeNames: [NodeName] {
         context.components.membership.onLoop { $0.foreignNodes.map(\.name) }
     }

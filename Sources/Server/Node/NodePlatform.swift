@@ -22,8 +22,8 @@ package struct NodePlatform: Sendable {
             _ unreachable: @escaping @Sendable (Address) -> Void
         ) throws -> any DatagramChannel
 
-    /// Calls `report` on the event loop, before any other work, when more than `threshold` has passed between two
-    /// turns. Such a gap means that the process was suspended or the machine slept.
+    /// A function that registers `report` to be called when the event loop has not run for longer than `threshold`,
+    /// because the process was suspended or the machine slept. `report` runs on the event loop before any other work.
     package typealias ObservePauses =
         @Sendable (_ threshold: Duration, _ report: @escaping @Sendable (Duration) -> Void) -> Void
 
@@ -37,20 +37,21 @@ package struct NodePlatform: Sendable {
     package var history: HistoryPlatform
     package var openGossip: OpenGossip
     package var observePauses: ObservePauses
-    /// Returns the time of the event loop's last turn. Callable from any thread.
+    /// Returns the time of the event loop's last iteration. Callable from any thread.
     package var lastTurn: @Sendable () -> Instant
-    /// Returns statistics about the event loop's turns. Must be called on the event loop.
+    /// Returns statistics about the durations of event loop iterations. Must be called on the event loop.
     package var turns: @Sendable () -> LoopTurnStats
     /// Deallocates a large value off the event loop. Freeing a ledger with a million tasks would stall the loop.
     package var discard: @Sendable (DeferredRelease) -> Void
-    /// The addresses of this machine. If nil, exit evidence from any machine counts as local. See
-    /// `GossipProtocol.Settings`.
-    package var ownHosts: Set<String>?  // Bound: the addresses of this machine.
+    /// The IP addresses of this machine, used to decide whether a peer that exited ran on the same machine. If nil,
+    /// every peer counts as local. See `GossipProtocol.Settings`.
+    package var ownHosts: Set<String>?  // Bound: at most one entry per address of this machine.
     /// The executor for handlers, or nil for Swift's global pool.
     package var handlerExecutor: (any TaskExecutor)?
-    /// Nil disables crash isolation, as in the simulator, whose nodes share one process.
+    /// The tracker of tasks that may have crashed a node. Nil disables crash isolation, as in the simulator, whose
+    /// nodes share one process.
     package var suspects: CrashSuspects?
-    /// Nil if handlers have no work directory.
+    /// Deletes old files from the handlers' work directory. Nil if handlers have no work directory.
     var workFiles: WorkFiles?
     /// The seed for all of the node's random number generators.
     package var seed: UInt64

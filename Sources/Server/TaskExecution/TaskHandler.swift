@@ -50,7 +50,7 @@ public struct TaskAttempt: Sendable {
     public let workflow: WorkflowAccess?
     /// The JSON checkpoint that an earlier attempt saved. Empty if there is none.
     public let checkpoint: [UInt8]
-    /// The events that earlier attempts of this run waited for, with their outcomes. See `AttemptSuspended`.
+    /// The tasks and signals that earlier attempts of this run waited for, with their outcomes. See `AttemptSuspended`.
     public var awaited: [Awaited] = []
     /// Access to the cluster, or nil if the attempt runs where the cluster is unreachable.
     public var cluster: (any ClusterAccess)?
@@ -128,15 +128,15 @@ public struct AttemptReporter: Sendable {
 /// A task that another task depends on.
 public struct ParentTask: Sendable {
     public let id: TaskID
-    /// `completed`, `failed`, `cancelled`, `expired`, or `lost` if the task is no longer known. Nil if the task was
-    /// still unfinished when enough of the other parents had finished.
+    /// The parent's final status: `completed`, `failed`, `cancelled`, `expired`, or `lost` if the task is no longer
+    /// known. Nil if the parent is unfinished, which happens when the dependent task needs only some of its parents.
     public let status: String?
     /// The JSON result. Nil if there is none, or if it is too large to include; `TaskAttempt.result(of:)` fetches a
     /// large result.
     public let result: [UInt8]?
-    /// The size of the result, even if `result` omits it.
+    /// The size of the result in bytes. It is set even if `result` is nil because the result is too large.
     public let resultBytes: Int
-    /// The error type and message, if the task failed.
+    /// The error type and message. Nil unless the task failed.
     public let failure: (type: String, message: String)?
 
     public init(

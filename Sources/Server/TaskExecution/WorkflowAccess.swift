@@ -10,9 +10,10 @@ public struct ChildTask: Sendable, Hashable {
     public var payload: [UInt8]
     /// The tasks that this task depends on, as indices of earlier tasks in the same call.
     public var dependsOn: [Int]
-    /// The workflow group that the task belongs to. Only groups may exceed `Limits.workflowTasks` tasks.
+    /// The workflow group that the task belongs to, or nil for none. A workflow can exceed `Limits.workflowTasks` tasks
+    /// only by putting them in groups.
     public var group: String?
-    /// A group whose steps must all finish before this task starts.
+    /// The group whose steps must all finish before this task starts. Nil if the task waits for no group.
     public var afterGroup: String?
 
     public init(ref: String, taskType: String, payload: [UInt8], dependsOn: [Int] = []) {

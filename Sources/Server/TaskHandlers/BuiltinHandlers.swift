@@ -7,13 +7,14 @@ public enum BuiltinHandlers {
     ///
     /// - Parameters:
     ///   - http: The client for handlers that send HTTP requests. The caller owns it, and it must outlive the handlers.
-    ///   - secrets: The secrets with which callbacks are signed. If nil, this node delivers no callbacks.
+    ///   - webhookSecrets: The secrets with which callbacks are signed. If nil, this node delivers no callbacks.
     ///   - mail: The SMTP server. If nil, email is written to the outbox directory.
-    ///   - programs: The directory of the programs that tasks may run. If nil, tasks cannot run programs.
+    ///   - programDirectory: The directory of the programs that tasks may run. If nil, tasks cannot run programs.
     ///   - secretDirectory: The secrets that tasks may reference. If nil, there are none.
     ///   - subprocess: The command that runs an attempt in a subprocess. If nil, attempts cannot be isolated.
-    public static func makeAll(
-        http: OutboundHTTP, secrets: WebhookSecrets? = nil, mail: MailServer? = nil, programs: String? = nil,
+    public static func makeHandlers(
+        http: OutboundHTTP, webhookSecrets: WebhookSecrets? = nil, mail: MailServer? = nil,
+        programDirectory: String? = nil,
         secretDirectory: SecretDirectory? = nil, subprocess: SubprocessCommand? = nil
     ) -> [any TaskHandler] {
         var isolable: [any TaskHandler] = [
@@ -21,7 +22,7 @@ public enum BuiltinHandlers {
             EmailHandler(server: mail, secrets: secretDirectory),
             EmailHandler(taskType: "send_email", server: mail, secrets: secretDirectory), DataHandler(),
             ProcessHandler(), ImageHandler(),
-            HTTPHandler(client: http, secrets: secretDirectory), CallbackHandler(client: http, secrets: secrets),
+            HTTPHandler(client: http, secrets: secretDirectory), CallbackHandler(client: http, secrets: webhookSecrets),
         ]
         #if DEBUG
         if getenv(TrapHandler.environmentVariable) != nil { isolable.append(TrapHandler()) }
@@ -30,7 +31,7 @@ public enum BuiltinHandlers {
         // process.
         let others: [any TaskHandler] =
             [EchoHandler(), NoopHandler(), SleepHandler(), FailHandler()]
-            + (programs.map { [ProgramHandler(directory: $0, secrets: secretDirectory)] } ?? [])
+            + (programDirectory.map { [ProgramHandler(directory: $0, secrets: secretDirectory)] } ?? [])
         guard let subprocess else { return others + isolable }
         return others + isolable.map { IsolableHandler(inner: $0, program: subprocess) }
     }

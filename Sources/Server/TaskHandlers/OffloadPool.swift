@@ -25,14 +25,14 @@ final class OffloadPool: Sendable {
         self.queue = queue
         self.width = width
         for number in 1...width {
-            let thread = Thread { while let job = queue.next() { job() } }
+            let thread = Thread { while let job = queue.waitForNextJob() { job() } }
             thread.name = "handlers-\(number)"
             thread.start()
         }
     }
 
-    /// The queue is empty at this point, because every caller of `run` retains the pool.
-    deinit { queue.close(threads: width) }
+    /// Stops the threads. No job is queued at this point, because every caller of `run` retains the pool.
+    deinit { queue.close(wakingThreadCount: width) }
 
     func run<Value: Sendable>(
         _ job: @escaping @Sendable (CancellationFlag) throws -> Value
@@ -79,7 +79,8 @@ private final class JobQueue: Sendable {
     typealias Job = @Sendable () -> Void
 
     private let waiting = Mutex<[Job]>([])
-    /// Counts the queued jobs. Closing the queue adds one extra signal per thread.
+    /// A semaphore that counts the queued jobs. Closing the queue signals it once more per thread, so that every thread
+    /// wakes up and exits.
     private let available = DispatchSemaphore(value: 0)
 
     func add(_ job: @escaping Job) {
@@ -88,12 +89,12 @@ private final class JobQueue: Sendable {
     }
 
     /// Blocks until a job is available. Returns nil if the queue is closed and the thread should exit.
-    func next() -> Job? {
+    func waitForNextJob() -> Job? {
         available.wait()
         return waiting.withLock { $0.isEmpty ? nil : $0.removeFirst() }
     }
 
-    func close(threads: Int) {
-        for _ in 0..<threads { available.signal() }
+    func close(wakingThreadCount: Int) {
+        for _ in 0..<wakingThreadCount { available.signal() }
     }
 }

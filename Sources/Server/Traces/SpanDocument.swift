@@ -8,8 +8,8 @@ import ApusPrimitives
 struct SpanDocument: JSONWritable {
     var service: String
     var node: String
-    /// Further resource attributes. They may override `service.instance.id`.
-    var resource: [String: String]  // Bound: `TraceSettings.resource`.
+    /// The resource attributes to export in addition to `service.name`. An entry may override `service.instance.id`.
+    var resource: [String: String]  // Bound: the size of `TraceSettings.resource`.
     var spans: [Span]
 
     private var attributes: [Span.Attribute] {
@@ -23,8 +23,8 @@ struct SpanDocument: JSONWritable {
     }
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(Keys.self) { object in
-            object.put(.resourceSpans) { json in
+        json.writeObject(keyedBy: Keys.self) { object in
+            object.writeMember(.resourceSpans) { json in
                 json.writeArray([Group(document: self)])
             }
         }
@@ -35,11 +35,11 @@ struct SpanDocument: JSONWritable {
         var document: SpanDocument
 
         func write(to json: inout JSONWriter) {
-            json.writeObject(Keys.self) { object in
-                object.put(.resource) { json in
-                    json.writeObject(Keys.self) { $0.put(.attributes, document.attributes) }
+            json.writeObject(keyedBy: Keys.self) { object in
+                object.writeMember(.resource) { json in
+                    json.writeObject(keyedBy: Keys.self) { $0.writeMember(.attributes, document.attributes) }
                 }
-                object.put(.scopeSpans) { json in json.writeArray([Scope(spans: document.spans)]) }
+                object.writeMember(.scopeSpans) { json in json.writeArray([Scope(spans: document.spans)]) }
             }
         }
     }
@@ -48,9 +48,11 @@ struct SpanDocument: JSONWritable {
         var spans: [Span]
 
         func write(to json: inout JSONWriter) {
-            json.writeObject(Keys.self) { object in
-                object.put(.scope) { json in json.writeObject(Keys.self) { $0.put(.name, "apus") } }
-                object.put(.spans, spans)
+            json.writeObject(keyedBy: Keys.self) { object in
+                object.writeMember(.scope) { json in
+                    json.writeObject(keyedBy: Keys.self) { $0.writeMember(.name, "apus") }
+                }
+                object.writeMember(.spans, spans)
             }
         }
     }
@@ -66,20 +68,20 @@ extension Span: JSONWritable {
     private static let error = 2
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(Keys.self) { object in
-            object.put(.traceId, hexadecimal(trace.high) + hexadecimal(trace.low))
-            object.put(.spanId, hexadecimal(id))
-            if let parent { object.put(.parentSpanId, hexadecimal(parent)) }
-            object.put(.name, name)
-            object.put(.kind, kind.rawValue)
-            object.put(.startTimeUnixNano, Self.unixNanosecondsText(start))
-            object.put(.endTimeUnixNano, Self.unixNanosecondsText(end))
-            object.put(.attributes, attributes)
+        json.writeObject(keyedBy: Keys.self) { object in
+            object.writeMember(.traceId, paddedHexString(of: trace.high) + paddedHexString(of: trace.low))
+            object.writeMember(.spanId, paddedHexString(of: id))
+            if let parent { object.writeMember(.parentSpanId, paddedHexString(of: parent)) }
+            object.writeMember(.name, name)
+            object.writeMember(.kind, kind.rawValue)
+            object.writeMember(.startTimeUnixNano, Self.unixNanosecondsText(start))
+            object.writeMember(.endTimeUnixNano, Self.unixNanosecondsText(end))
+            object.writeMember(.attributes, attributes)
             guard let errorMessage else { return }
-            object.put(.status) { json in
-                json.writeObject(Keys.self) {
-                    $0.put(.code, Self.error)
-                    $0.put(.message, errorMessage)
+            object.writeMember(.status) { json in
+                json.writeObject(keyedBy: Keys.self) {
+                    $0.writeMember(.code, Self.error)
+                    $0.writeMember(.message, errorMessage)
                 }
             }
         }
@@ -92,13 +94,13 @@ extension Span.Attribute: JSONWritable {
     private enum Keys: String, CodingKey { case key, value, stringValue, intValue }
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(Keys.self) { object in
-            object.put(.key, name)
-            object.put(.value) { json in
-                json.writeObject(Keys.self) {
+        json.writeObject(keyedBy: Keys.self) { object in
+            object.writeMember(.key, name)
+            object.writeMember(.value) { json in
+                json.writeObject(keyedBy: Keys.self) {
                     switch value {
-                    case .text(let text): $0.put(.stringValue, text)
-                    case .number(let number): $0.put(.intValue, String(number))
+                    case .text(let text): $0.writeMember(.stringValue, text)
+                    case .number(let number): $0.writeMember(.intValue, String(number))
                     }
                 }
             }
@@ -106,7 +108,7 @@ extension Span.Attribute: JSONWritable {
     }
 }
 
-private func hexadecimal(_ number: UInt64) -> String {
+private func paddedHexString(of number: UInt64) -> String {
     let digits = String(number, radix: 16)
     return String(repeating: "0", count: 16 - digits.utf8.count) + digits
 }

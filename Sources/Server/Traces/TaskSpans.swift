@@ -12,22 +12,22 @@ struct TaskSpans {
     private let record: TaskRecord
     private let owner: NodeName
     private let trace: TraceID
-    /// The ID of the client's span in which the task was submitted.
+    /// The ID of the client's span in which the task was submitted. Nil if the task has no valid `traceparent`.
     private let submitterSpan: UInt64?
     private var all: [Span] = []
 
     /// Returns the spans of the task's last run, or an empty list if the task is not sampled.
-    static func spans(of record: TaskRecord, owner: NodeName, _ sampler: TraceSampler = TraceSampler()) -> [Span] {
-        guard isSampled(record, sampler), let end = record.finishedAt else { return [] }
+    static func spans(of record: TaskRecord, owner: NodeName, sampler: TraceSampler = TraceSampler()) -> [Span] {
+        guard isSampled(record, by: sampler), let end = record.finishedAt else { return [] }
         var builder = TaskSpans(record, owner)
         builder.buildSpans(until: end)
         return builder.all
     }
 
-    static func isSampled(_ record: TaskRecord, _ sampler: TraceSampler) -> Bool {
+    static func isSampled(_ record: TaskRecord, by sampler: TraceSampler) -> Bool {
         // A workflow has no spans of its own, because only its tasks run.
         record.status.isFinal && !record.spec.isWorkflow
-            && sampler.shouldSample(record.id, parentTraceContext(of: record))
+            && sampler.shouldSample(record.id, parent: parentTraceContext(of: record))
     }
 
     private static func parentTraceContext(of record: TaskRecord) -> TraceContext? {
@@ -48,11 +48,14 @@ struct TaskSpans {
         let steps = record.history.steps.filter { $0.run == record.run }
         var since = record.id.createdAt
         if record.run == 1 {
-            addSpan("submit", .producer, spanID(.submission), parent: submitterSpan, since, since, operation: "send")
+            addSpan(
+                named: "submit", kind: .producer, id: spanID(for: .submission), parent: submitterSpan, start: since,
+                end: since, operation: "send")
         } else if let begin = steps.first(where: { $0.kind == .retried }) {
             since = begin.at
         } else if let first = steps.first {
-            // The event that started this run is no longer in the task's history.
+            // The task's history no longer has the retry that began this run, so start from the run's oldest remaining
+            // event.
             since = first.leasedAt ?? first.at
         }
         for step in steps where step.token != nil && step.token != record.finalToken {
@@ -69,10 +72,11 @@ struct TaskSpans {
             case .ended, .retried, .changed, .cancelRequested, .released: continue
             }
             addAttemptSpan(
-                step.token, step.node, from: step.startedAt ?? step.leasedAt, since: &since, until: step.at, problem)
+                token: step.token, node: step.node, from: step.startedAt ?? step.leasedAt, waitingSince: &since,
+                until: step.at, failure: problem)
         }
         guard let token = record.finalToken, token.run == record.run else {
-            return addWaitSpan(since, end, spanID(.end), problem: record.status.name)
+            return addWaitSpan(from: since, until: end, id: spanID(for: .end), errorType: record.status.name)
         }
         let start = record.leasedAt.map { record.startedAt ?? $0 }
         var problem = record.failure
@@ -80,47 +84,53 @@ struct TaskSpans {
             problem = TaskFailure(
                 type: record.status.name, message: "the task was cancelled or expired", isRetryable: false)
         }
-        // An attempt that was abandoned but completed anyway has its start time in the task's history.
+        // If an attempt completed after its lease was revoked, only the task's history still has the attempt's start
+        // time.
         let former = steps.first { $0.token == token }
         addAttemptSpan(
-            token, record.worker, from: start ?? former?.startedAt ?? former?.leasedAt, since: &since, until: end,
-            record.status == .completed ? nil : problem)
+            token: token, node: record.worker, from: start ?? former?.startedAt ?? former?.leasedAt,
+            waitingSince: &since, until: end,
+            failure: record.status == .completed ? nil : problem)
     }
 
     private mutating func addAttemptSpan(
-        _ token: FencingToken?, _ node: NodeName?, from start: Timestamp?, since: inout Timestamp, until end: Timestamp,
-        _ problem: TaskFailure?
+        token: FencingToken?, node: NodeName?, from start: Timestamp?, waitingSince: inout Timestamp,
+        until end: Timestamp,
+        failure problem: TaskFailure?
     ) {
         guard let token else { return }
-        let start = max(start ?? since, since)
-        addWaitSpan(since, start, spanID(.wait, token))
+        let start = max(start ?? waitingSince, waitingSince)
+        addWaitSpan(from: waitingSince, until: start, id: spanID(for: .wait, token: token))
         var attributes: [Span.Attribute] = [
             .init("apus.attempt", Int64(token.attempt)), .init("apus.run", Int64(token.run)),
         ]
         if let node { attributes.append(.init("apus.node", node.rawValue)) }
         if let problem { attributes.append(.init("error.type", problem.type)) }
         addSpan(
-            "process", .consumer, spanID(.attempt, token), parent: spanID(.submission), start, end,
+            named: "process", kind: .consumer, id: spanID(for: .attempt, token: token),
+            parent: spanID(for: .submission), start: start, end: end,
             operation: "process",
-            attributes,
-            problem: problem?.message)
-        since = max(since, end)
+            attributes: attributes,
+            errorMessage: problem?.message)
+        waitingSince = max(waitingSince, end)
     }
 
-    /// Adds a span for the time that the task waited.
+    /// Adds a span for a period in which the task waited to run.
     ///
-    /// - Parameter problem: The error type, if the task finished without an attempt.
-    private mutating func addWaitSpan(_ start: Timestamp, _ end: Timestamp, _ id: UInt64, problem: String? = nil) {
-        guard end > start || problem != nil else { return }
+    /// - Parameter errorType: The task's final status if the wait ended without an attempt, and otherwise nil.
+    private mutating func addWaitSpan(from start: Timestamp, until end: Timestamp, id: UInt64, errorType: String? = nil)
+    {
+        guard end > start || errorType != nil else { return }
         addSpan(
-            "wait", .internalOperation, id, parent: self.spanID(.submission), start, end,
-            problem.map { [Span.Attribute("error.type", $0)] } ?? [],
-            problem: problem)
+            named: "wait", kind: .internalOperation, id: id, parent: self.spanID(for: .submission), start: start,
+            end: end,
+            attributes: errorType.map { [Span.Attribute("error.type", $0)] } ?? [],
+            errorMessage: errorType)
     }
 
     private mutating func addSpan(
-        _ name: String, _ kind: Span.Kind, _ id: UInt64, parent: UInt64?, _ start: Timestamp, _ end: Timestamp,
-        operation: String? = nil, _ attributes: [Span.Attribute] = [], problem: String? = nil
+        named name: String, kind: Span.Kind, id: UInt64, parent: UInt64?, start: Timestamp, end: Timestamp,
+        operation: String? = nil, attributes: [Span.Attribute] = [], errorMessage problem: String? = nil
     ) {
         var common: [Span.Attribute] = [
             .init("messaging.system", "apus"), .init("messaging.destination.name", record.spec.type),
@@ -144,7 +154,7 @@ struct TaskSpans {
         case end
     }
 
-    private func spanID(_ part: Part, _ token: FencingToken? = nil) -> UInt64 {
+    private func spanID(for part: Part, token: FencingToken? = nil) -> UInt64 {
         var hash = SeededGenerator(seed: record.id.high)
         for word in [
             record.id.low, part.rawValue, UInt64(part == .submission ? 0 : record.run), token?.term.rawValue ?? 0,

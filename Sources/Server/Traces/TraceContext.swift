@@ -13,8 +13,8 @@ struct TraceContext: Hashable, Sendable {
     /// Whether the originator of the trace sampled it.
     var isSampled: Bool
 
-    /// Parses a `traceparent` value. Returns nil if it is malformed, since a client may use that label for another
-    /// purpose.
+    /// Parses a `traceparent` value. Returns nil if the value is malformed, which is not an error because a client may
+    /// use that metadata key for another purpose.
     init?(_ text: String) {
         let parts = text.utf8.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
         guard parts.count >= 4, parts.prefix(4).map(\.count) == [2, 32, 16, 2],

@@ -20,13 +20,15 @@ public final class TraceExporter: Sendable {
         /// The estimated number of spans in `tasks`.
         var spans = 0
         var oldest: ContinuousClock.Instant?
-        /// The number of tasks whose lost spans have not been logged yet, and the latest reason.
+        /// The number of tasks whose traces were lost since the last warning was logged, and the reason for the latest
+        /// loss.
         var lost = (tasks: 0, reason: "")
         var lastLossLoggedAt: ContinuousClock.Instant?
-        /// Recently enqueued runs, for deduplication. An owner may report the same outcome twice.
-        var known: Set<Run> = []  // Bound: `knownRuns`.
-        var formerlyKnown: Set<Run> = []  // Bound: `knownRuns`.
-        /// Whether the exporter is shutting down, and sends the queued tasks without waiting for a full batch.
+        /// The task runs that were enqueued recently. Used to skip duplicates, because a node may report the same
+        /// outcome twice.
+        var known: Set<Run> = []  // Bound: at most `knownRuns` entries.
+        var formerlyKnown: Set<Run> = []  // Bound: at most `knownRuns` entries.
+        /// Whether the exporter is shutting down. If true, queued tasks are sent without waiting for a full batch.
         var isClosing = false
         var sending: Task<Void, Never>?
     }
@@ -59,12 +61,12 @@ public final class TraceExporter: Sendable {
 
     // MARK: Queueing
 
-    /// Enqueues a task whose outcome is committed. Does not block.
+    /// Enqueues a finished task so that its trace is exported. Does not block.
     ///
-    /// - Parameter now: The node's current time. After a failover or a registry reset, a node reports old outcomes
-    ///   again. They are skipped, because their traces were already exported.
+    /// - Parameter now: The node's current time, used to skip outcomes older than a minute. A node reports old outcomes
+    ///   again after a failover or a registry reset, and their traces were already exported.
     public func enqueue(_ record: TaskRecord, at now: Timestamp) {
-        guard TaskSpans.isSampled(record, settings.sampler), let end = record.finishedAt,
+        guard TaskSpans.isSampled(record, by: settings.sampler), let end = record.finishedAt,
             now.milliseconds - end.milliseconds < Self.maxAgeMilliseconds
         else { return }
         let spans = 3 + 2 * record.history.steps.count
@@ -110,17 +112,17 @@ public final class TraceExporter: Sendable {
             while !Task.isCancelled, let tasks = takeNextBatch() {
                 logLostTraces()
                 if tasks.isEmpty {
-                    // Cancellation ends the pause, and then the loop.
+                    // Cancelling the exporter interrupts this sleep, and the loop condition then fails.
                     await Task.sleepUntilElapsedOrCancelled(for: Self.pollInterval)
                 } else {
-                    await send(tasks)
+                    await sendTraces(of: tasks)
                 }
             }
         }
         mailbox.withLock { $0.sending = sending }
     }
 
-    /// Sends the remaining traces, and gives up after `limit`.
+    /// Sends the remaining traces and stops the exporter. Traces that are not sent within `limit` are logged as lost.
     public func flushAndStop(within limit: Duration) async {
         let sending = mailbox.withLock { box in
             box.isClosing = true
@@ -137,12 +139,12 @@ public final class TraceExporter: Sendable {
             defer { box.tasks = [] }
             return box.tasks.count
         }
-        if left > 0 { recordLostTraces(left, "the node is shutting down") }
-        logLostTraces(isLast: true)
+        if left > 0 { recordLostTraces(taskCount: left, reason: "the node is shutting down") }
+        logLostTraces(ignoringRateLimit: true)
     }
 
-    private func send(_ tasks: [TaskRecord]) async {
-        let spans = tasks.flatMap { TaskSpans.spans(of: $0, owner: node, settings.sampler) }
+    private func sendTraces(of tasks: [TaskRecord]) async {
+        let spans = tasks.flatMap { TaskSpans.spans(of: $0, owner: node, sampler: settings.sampler) }
         guard !spans.isEmpty else { return }
         var headers = settings.headers
         headers[.contentType] = "application/json"
@@ -160,19 +162,23 @@ public final class TraceExporter: Sendable {
             do throws(TransferError) {
                 let response = try await sendRequest(request)
                 switch response.status {
-                case 200..<300: return handleSuccess(tasks.count, response, hasLoggedFailure)
+                case 200..<300:
+                    return logSuccessfulExport(taskCount: tasks.count, response: response, wasRetried: hasLoggedFailure)
                 case 429, 502, 503, 504:
                     reason = "the collector returned HTTP \(response.status)"
-                    // The header can only lengthen the backoff, or `Retry-After: 0` would cause a busy loop.
-                    let requested = RetryAfter.parse(response.headers, now: RetryAfter.now) ?? .zero
+                    // Never wait less than the backoff, because `Retry-After: 0` would otherwise cause a busy loop.
+                    let requested = RetryAfter.parseDelay(from: response.headers, now: RetryAfter.now) ?? .zero
                     delay = max(backoff, min(requested, Self.maxRetryAfter))
                 default:
                     let text = String(decoding: response.body.prefix(200), as: UTF8.self)
-                    return recordLostTraces(tasks.count, "the collector returned HTTP \(response.status): \(text)")
+                    return recordLostTraces(
+                        taskCount: tasks.count, reason: "the collector returned HTTP \(response.status): \(text)")
                 }
             } catch {
                 // A request that timed out may have arrived. The retry is harmless, because it has the same span IDs.
-                if case .cancelled = error { return recordLostTraces(tasks.count, "the node is shutting down") }
+                if case .cancelled = error {
+                    return recordLostTraces(taskCount: tasks.count, reason: "the node is shutting down")
+                }
                 reason = "\(error)"
             }
             if !hasLoggedFailure {
@@ -181,30 +187,33 @@ public final class TraceExporter: Sendable {
                 hasLoggedFailure = true
             }
             logLostTraces()
-            do { try await sleep(delay) } catch { return recordLostTraces(tasks.count, "the node is shutting down") }
+            do { try await sleep(delay) } catch {
+                return recordLostTraces(taskCount: tasks.count, reason: "the node is shutting down")
+            }
             backoff = min(backoff * 2, Self.maxBackoff)
         }
     }
 
-    private func handleSuccess(_ tasks: Int, _ response: OutboundResponse, _ wasLate: Bool) {
-        if wasLate { logger.info("trace export resumed", metadata: ["to": "\(settings.url)"]) }
+    private func logSuccessfulExport(taskCount tasks: Int, response: OutboundResponse, wasRetried: Bool) {
+        if wasRetried { logger.info("trace export resumed", metadata: ["to": "\(settings.url)"]) }
         // Do not retry a partial success, because the collector has accepted the other spans.
         let text = String(decoding: response.body, as: UTF8.self)
         if text.contains("\"rejectedSpans\""), !text.contains(/"rejectedSpans"\s*:\s*"?0"?[,}\s]/) {
-            recordLostTraces(tasks, "the collector rejected some spans: \(text.prefix(200))")
+            recordLostTraces(taskCount: tasks, reason: "the collector rejected some spans: \(text.prefix(200))")
         }
     }
 
-    private func recordLostTraces(_ tasks: Int, _ reason: String) {
+    private func recordLostTraces(taskCount tasks: Int, reason: String) {
         mailbox.withLock { $0.lost = ($0.lost.tasks + tasks, reason) }
     }
 
-    /// Logs lost traces immediately, and then at most once per minute, so that a collector that rejects everything
-    /// cannot flood the log.
-    private func logLostTraces(isLast: Bool = false) {
+    /// Logs a warning if traces were lost. Unless `ignoringRateLimit` is true, logs at most once per minute, so that a
+    /// collector that rejects everything cannot flood the log.
+    private func logLostTraces(ignoringRateLimit: Bool = false) {
         let lost = mailbox.withLock { box in
             let now = ContinuousClock.now
-            guard box.lost.tasks > 0, isLast || box.lastLossLoggedAt.map({ now - $0 >= Self.lossLogInterval }) ?? true
+            guard box.lost.tasks > 0,
+                ignoringRateLimit || box.lastLossLoggedAt.map({ now - $0 >= Self.lossLogInterval }) ?? true
             else {
                 return (tasks: 0, reason: "")
             }

@@ -3,7 +3,8 @@ import ApusTaskLedger
 
 /// Decides which tasks are traced, as configured by `OTEL_TRACES_SAMPLER`.
 public struct TraceSampler: Hashable, Sendable {
-    /// The fraction of tasks to trace, from 0 to 1, unless the parent span decides.
+    /// The fraction of tasks to trace, from 0 to 1. Not used for a task that follows its parent span's sampling
+    /// decision.
     public var ratio = 1.0
     /// Whether a task that has a parent span follows the parent's sampling decision.
     public var isParentBased = true
@@ -47,7 +48,7 @@ public struct TraceSampler: Hashable, Sendable {
     }
 
     /// Returns whether to trace the task. The decision is the same on every node.
-    func shouldSample(_ task: TaskID, _ parent: TraceContext?) -> Bool {
+    func shouldSample(_ task: TaskID, parent: TraceContext?) -> Bool {
         if isParentBased, let parent { return parent.isSampled }
         guard ratio < 1 else { return true }
         let trace = parent?.trace ?? TraceID(high: task.high, low: task.low)

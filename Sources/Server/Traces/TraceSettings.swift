@@ -9,8 +9,8 @@ public struct TraceSettings: Hashable, Sendable {
     /// Headers to send with each request, such as an API key.
     public var headers: HTTPFields
     public var service: String
-    /// `OTEL_RESOURCE_ATTRIBUTES`, without `service.name`.
-    public var resource: [String: String] = [:]  // Bound: one environment variable.
+    /// The resource attributes from `OTEL_RESOURCE_ATTRIBUTES`, except `service.name`.
+    public var resource: [String: String] = [:]  // Bound: the entries of one environment variable.
     public var sampler = TraceSampler()
 
     private static let endpoint = "OTEL_EXPORTER_OTLP_ENDPOINT"
@@ -39,26 +39,28 @@ public struct TraceSettings: Hashable, Sendable {
             return nil
         }
         self.url = url
-        func keyValuePairs(inVariable list: String, isName: (String) -> Bool) -> [(name: String, value: String)] {
-            (environmentValue(list)?.split(separator: ",") ?? []).compactMap { pair in
+        func keyValuePairs(inVariable variableName: String, isValidName: (String) -> Bool) -> [(
+            name: String, value: String
+        )] {
+            (environmentValue(variableName)?.split(separator: ",") ?? []).compactMap { pair in
                 // A value may contain spaces, as in `Authorization=Basic dXNl`.
                 let parts = pair.split(separator: "=", maxSplits: 1).map { $0.trimmingCharacters(in: .whitespaces) }
-                guard parts.count == 2, isName(parts[0]) else {
+                guard parts.count == 2, isValidName(parts[0]) else {
                     warnings.append(
-                        "\(list) must be a comma-separated list of NAME=VALUE pairs; ignoring an invalid entry")
+                        "\(variableName) must be a comma-separated list of NAME=VALUE pairs; ignoring an invalid entry")
                     return nil
                 }
                 return (parts[0], parts[1].removingPercentEncoding ?? parts[1])
             }
         }
-        for (name, value) in keyValuePairs(inVariable: "OTEL_RESOURCE_ATTRIBUTES", isName: { !$0.isEmpty }) {
+        for (name, value) in keyValuePairs(inVariable: "OTEL_RESOURCE_ATTRIBUTES", isValidName: { !$0.isEmpty }) {
             resource[name] = value
         }
         let resourceService = resource.removeValue(forKey: "service.name")
         service = environmentValue("OTEL_SERVICE_NAME") ?? resourceService ?? "apus"
         headers = [:]
-        let list = environmentValue(Self.tracesHeaderList) == nil ? Self.headerList : Self.tracesHeaderList
-        for (name, value) in keyValuePairs(inVariable: list, isName: { HTTPField.Name($0) != nil }) {
+        let variableName = environmentValue(Self.tracesHeaderList) == nil ? Self.headerList : Self.tracesHeaderList
+        for (name, value) in keyValuePairs(inVariable: variableName, isValidName: { HTTPField.Name($0) != nil }) {
             if let name = HTTPField.Name(name) { headers[name] = value }
         }
         sampler = TraceSampler(

@@ -14,7 +14,8 @@ import Testing
             ShortID.Candidate(id: $0, summary: "task echo, pending")
         }
         let short = try #require(ShortID("456789AB"))
-        return try short.uniqueMatch(from: ShortID.Matches(candidates: candidates, missing: missing), noun: "task")
+        return try short.requireUniqueMatch(
+            in: ShortID.Matches(candidates: candidates, missing: missing), objectKind: "task")
     }
 
     @Test func aShortIDSelectsItsOnlyMatch() throws { #expect(try select(candidates: 1).description == Self.ids[0]) }
@@ -36,19 +37,21 @@ import Testing
 
     /// A value that is off by a rounding error would exceed a limit that it should just meet.
     @Test func wholeSecondsStayExact() throws {
-        for days in 1...365 { #expect(try OptionValue.parseSeconds("\(days)d") == Double(days * 86_400)) }
+        for days in 1...365 { #expect(try OptionValue.parseDurationAsSeconds("\(days)d") == Double(days * 86_400)) }
     }
 
     @Test func timesAreAbsoluteLocalOrRelative() throws {
-        #expect(try OptionValue.parseTime("2030-01-31T09:00:00+01:00").rfc3339 == "2030-01-31T08:00:00.000Z")
-        #expect(try LocalTime.formatWithoutZone(OptionValue.parseTime("2030-07-31 09:05")) == "2030-07-31 09:05:00.000")
-        #expect(try LocalTime.formatWithoutZone(OptionValue.parsePastTime("2030-01-31")) == "2030-01-31 00:00:00.000")
-        #expect(throws: (any Error).self) { try OptionValue.parsePastTime("1798364617") }
-        #expect(try OptionValue.parsePastTimeOrSeconds("90") < OptionValue.parsePastTime("1m"))
-        let time = try OptionValue.parsePastTime("2h")
+        #expect(try OptionValue.parseAbsoluteTime("2030-01-31T09:00:00+01:00").rfc3339 == "2030-01-31T08:00:00.000Z")
+        #expect(
+            try LocalTime.formatWithoutZone(OptionValue.parseAbsoluteTime("2030-07-31 09:05"))
+                == "2030-07-31 09:05:00.000")
+        #expect(try LocalTime.formatWithoutZone(OptionValue.parseTimeOrAge("2030-01-31")) == "2030-01-31 00:00:00.000")
+        #expect(throws: (any Error).self) { try OptionValue.parseTimeOrAge("1798364617") }
+        #expect(try OptionValue.parseTimeOrAgeAllowingBareSeconds("90") < OptionValue.parseTimeOrAge("1m"))
+        let time = try OptionValue.parseTimeOrAge("2h")
         #expect((7_200_000..<7_260_000).contains(Timestamp.now.milliseconds - time.milliseconds))
-        #expect(throws: (any Error).self) { try OptionValue.parseTime("2030-02-30") }
-        #expect(throws: (any Error).self) { try OptionValue.parseTime("5m") }
+        #expect(throws: (any Error).self) { try OptionValue.parseAbsoluteTime("2030-02-30") }
+        #expect(throws: (any Error).self) { try OptionValue.parseAbsoluteTime("5m") }
     }
 
     @Test(
@@ -66,7 +69,7 @@ import Testing
         try Data(contents).write(to: file)
         defer { unlink(file.path) }
         do {
-            let value = try readJSONArgument("@" + file.path, as: "the payload")
+            let value = try readJSONArgument("@" + file.path, describedAs: "the payload")
             #expect(value.text == expected)
         } catch let failure as CommandFailure {
             #expect(failure.message.contains(expected))
@@ -77,7 +80,7 @@ import Testing
         let errors = ["/task/max_retries", "/queue"].map { ProblemDocument.Item(pointer: $0, detail: "is wrong") }
         let problem = ProblemDocument(type: "", title: "Invalid input", status: 422, detail: "2 errors", errors: errors)
         #expect(
-            problem.message(arguments: ["--retries=999"])
+            problem.errorMessage(commandLineArguments: ["--retries=999"])
                 == "2 errors (HTTP 422)\n  --retries: is wrong\n  /queue: is wrong")
     }
 }

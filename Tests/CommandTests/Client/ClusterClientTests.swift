@@ -111,6 +111,6 @@ struct ClusterClientTests {
         ("http://a/b", nil), ("http://a?b", nil),
     ])
     func nodeAddressIsNormalizedOrRejected(text: String, url: String?) {
-        #expect((try? ClientOptions.normalizedURL(text)) == url)
+        #expect((try? ClientOptions.parseNodeURL(text)) == url)
     }
 }

@@ -14,19 +14,19 @@ import Testing
     func tokenIsSentOnlyOverTLSOrLoopback(node: String, isSent: Bool) throws {
         let credentials = try Credentials(["APUS_TOKEN": "apus_a_b\n"])
         var headers = HTTPFields()
-        credentials.addAuthorization(&headers, for: node)
+        credentials.addAuthorization(to: &headers, forNodeURL: node)
         #expect(headers[.authorization] == (isSent ? "Bearer apus_a_b" : nil))
         if isSent {
-            try credentials.requireSecureTransport(to: [node])
+            try credentials.requireSecureTransport(toNodeURLs: [node])
         } else {
-            #expect(throws: CommandFailure.self) { try credentials.requireSecureTransport(to: [node]) }
+            #expect(throws: CommandFailure.self) { try credentials.requireSecureTransport(toNodeURLs: [node]) }
         }
-        try Credentials(["APUS_TOKEN": "apus_a_b"], isInsecure: true).requireSecureTransport(to: [node])
-        try Credentials([:]).requireSecureTransport(to: [node])
+        try Credentials(["APUS_TOKEN": "apus_a_b"], isInsecure: true).requireSecureTransport(toNodeURLs: [node])
+        try Credentials([:]).requireSecureTransport(toNodeURLs: [node])
     }
 
     @Test func rootTokenIsDerivedFromClusterKey() throws {
-        let key = Secret.encode("apuskey_", Secret.random())
+        let key = Secret.encode(prefix: "apuskey_", secret: Secret.randomBytes())
         #expect(try Credentials(["APUS_CLUSTER_KEY": key]).token == ClusterKey(line: key).rootToken)
         #expect(try Credentials(["APUS_CLUSTER_KEY": key, "APUS_TOKEN": "apus_a_b"]).token == "apus_a_b")
         #expect(throws: CommandFailure.self) { try Credentials(["APUS_TOKEN": "Bearer apus_a_b"]) }

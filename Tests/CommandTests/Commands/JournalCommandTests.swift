@@ -32,7 +32,7 @@ struct JournalCommandTests {
             let directory = try LockedDataDirectory(path)
             #expect(directory.owner.name.rawValue == "node-2")
             #expect(directory.owner.store.rawValue == 0xBB)
-            #expect(try directory.inspect().segments.isEmpty)
+            #expect(try directory.inspectJournal().segments.isEmpty)
             directory.lock.release()
         }
     }
@@ -61,7 +61,7 @@ struct JournalCommandTests {
             try Data(repeating: 7, count: 4096).write(to: URL(filePath: path + "/journal-0000000000000001"))
             let directory = try LockedDataDirectory(path)
             defer { directory.lock.release() }
-            let document = JournalDocument(try directory.inspect(), unreadable: [], in: directory)
+            let document = JournalDocument(try directory.inspectJournal(), unreadable: [], in: directory)
             #expect(document.node == "node-2" && !document.intact && document.problems.count == 1)
         }
     }

@@ -33,11 +33,11 @@ struct SchedulesCommandTests {
 
     @Test(arguments: [("30", 30.0), ("30s", 30), ("1.5m", 90), ("2h", 7200), ("1d", 86_400)])
     func durationUnitsAreParsed(text: String, seconds: Double) throws {
-        #expect(try OptionValue.parseSeconds(text) == seconds)
+        #expect(try OptionValue.parseDurationAsSeconds(text) == seconds)
     }
 
     @Test(arguments: ["", "s", "-5s", "5 weeks", "nan", "inf"]) func invalidDurationIsRejected(text: String) {
-        #expect(throws: (any Error).self) { try OptionValue.parseSeconds(text) }
+        #expect(throws: (any Error).self) { try OptionValue.parseDurationAsSeconds(text) }
     }
 
     @Test func invalidJSONPayloadIsRejectedBeforeSending() {

@@ -64,7 +64,7 @@ struct StatusReportTests {
         #expect(StatusReport(cluster: try document(status: "degraded"), local: nil).exitCode == 1)
         #expect(StatusReport(cluster: nil, local: nil).exitCode == 2)
         var local = LocalClusterState()
-        local.update(try killedNode())
+        local.insertOrReplace(try killedNode())
         #expect(StatusReport(cluster: try document(), local: local).exitCode == 1, "the kill is not detected yet")
         let dismissed = try document(states: ["alive", "left", "alive"])
         #expect(StatusReport(cluster: dismissed, local: local).exitCode == 0)
@@ -103,7 +103,7 @@ struct StatusReportTests {
     }
 
     @Test(arguments: ["alerts", "troubles"]) func alertsAreReadFromEitherRoute(route: String) async throws {
-        let alerts = try await Alert.fetch { path in
+        let alerts = try await Alert.fetchAlerts { path in
             let body = #"{"\#(route)": [{"name": "stuck", "text": "x", "since": null}], "missing": []}"#
             return ClusterClient.Response(status: path == "/api/" + route ? 200 : 404, body: Array(body.utf8), url: "")
         }
@@ -201,7 +201,7 @@ struct StatusReportTests {
 
     @Test func killedLocalNodeIsShownWithRestartHint() throws {
         var local = LocalClusterState()
-        local.update(try killedNode())
+        local.insertOrReplace(try killedNode())
         let lines = lines(StatusReport(cluster: try document(), local: local, now: Self.now))
         #expect(lines.last == "node-2: killed 3s ago. Run `apus restart 2` to start it.")
     }
@@ -210,7 +210,7 @@ struct StatusReportTests {
         var node = try killedNode()
         node.lastAction = nil
         var local = LocalClusterState()
-        local.update(node)
+        local.insertOrReplace(node)
         let left = lines(StatusReport(cluster: try document(states: ["alive", "left", "alive"]), local: local))
         #expect(left.last == "node-2: left the cluster. Run `apus restart 2` to add it again.")
         let dead = lines(StatusReport(cluster: try document(states: ["alive", "dead", "alive"]), local: local))

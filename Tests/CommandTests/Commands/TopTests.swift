@@ -20,7 +20,7 @@ import Testing
     ) -> [String] {
         let terminal = Terminal(usesColor: isColored, isInteractive: true, columns: columns, rows: rows)
         var screen = TopScreen(data: data, terminal: terminal)
-        return screen.renderLines(&state)
+        return screen.renderLines(updating: &state)
     }
 
     private func rowNames(_ lines: [String]) -> [String] {
@@ -103,7 +103,7 @@ import Testing
         _ = state.handleKey(.character("4"))
         #expect(lines(data, &state)[5].contains("there is no such"))
         #expect(lines(data, &state, columns: 140)[5].hasSuffix("  SMTPError: there is no such recipient"))
-        #expect(TopScreen.helpLines(mayWrite: true).allSatisfy { ScreenText.displayWidth(of: $0) < 80 })
+        #expect(TopScreen.helpLines(allowsWrites: true).allSatisfy { ScreenText.displayWidth(of: $0) < 80 })
     }
 
     @Test func queuesAreSortedByLongestWaitAndNodesByName() throws {
@@ -139,8 +139,8 @@ import Testing
     @Test func theSelectionStaysOnItsRow() throws {
         var list = TopList()
         list.updateRows(["a", "b", "c"], at: 0, forceReorder: true)
-        list.moveSelection(by: 1, height: 10)
-        list.moveSelection(by: 1, height: 10)
+        list.moveSelection(by: 1, visibleRowCount: 10)
+        list.moveSelection(by: 1, visibleRowCount: 10)
         #expect(list.selected == "b")
         list.updateRows(["c", "b", "d", "a"], at: 9)
         #expect(list.order == ["a", "b", "c", "d"], "nothing moves while a row is selected")
@@ -156,14 +156,14 @@ import Testing
     @Test func aLongListScrollsWithTheSelection() {
         var list = TopList()
         list.updateRows((0..<100).map(String.init), at: 0, forceReorder: true)
-        list.moveSelection(by: 12, height: 10)
-        #expect(Array(list.visibleRows(height: 10)) == (2..<12).map(String.init))
-        list.moveSelection(by: .max / 2, height: 10)
-        #expect(list.selected == "99" && list.visibleRows(height: 10).first == "90")
-        list.moveSelection(by: -.max / 2, height: 10)
+        list.moveSelection(by: 12, visibleRowCount: 10)
+        #expect(Array(list.visibleRowNames(maxCount: 10)) == (2..<12).map(String.init))
+        list.moveSelection(by: .max / 2, visibleRowCount: 10)
+        #expect(list.selected == "99" && list.visibleRowNames(maxCount: 10).first == "90")
+        list.moveSelection(by: -.max / 2, visibleRowCount: 10)
         #expect(list.selected == "0" && list.firstVisibleIndex == 0)
-        list.toggleMark(height: 10)
-        list.toggleMark(height: 10)
+        list.toggleMarkOnSelectedRow(visibleRowCount: 10)
+        list.toggleMarkOnSelectedRow(visibleRowCount: 10)
         #expect(list.actionTargets == ["0", "1"] && list.selected == "2")
     }
 

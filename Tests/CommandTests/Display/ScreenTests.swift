@@ -45,11 +45,11 @@ import Testing
         var (count, rest) = (0, Array(stream.utf8)[...])
         while !rest.isEmpty {
             let size = Int.random(in: 1...9, using: &random)
-            count += counter.countEvents(rest.prefix(size))
+            count += counter.countEvents(completedBy: rest.prefix(size))
             rest = rest.dropFirst(size)
         }
         #expect(count == 2)
-        #expect(counter.countEvents("\n".utf8) == 1)
+        #expect(counter.countEvents(completedBy: "\n".utf8) == 1)
     }
 
     /// A minimal terminal emulator that supports the escape sequences of `LiveRegion`.
@@ -96,7 +96,7 @@ import Testing
         #expect(screen.lines == ["$ status --watch", "head", "a long line", "last", ""])
         screen.write(region.renderUpdate(["HEAD", "short"], columns: 20, rows: 10))
         #expect(screen.lines == ["$ status --watch", "HEAD", "short", ""])
-        screen.write(region.renderUpdate(["head", "new"], above: ["event"], columns: 20, rows: 10))
+        screen.write(region.renderUpdate(["head", "new"], permanentLinesAbove: ["event"], columns: 20, rows: 10))
         #expect(screen.lines == ["$ status --watch", "event", "head", "new", ""])
         // Lines beyond the window height are dropped, because the cursor cannot reach lines that have scrolled away.
         screen.write(region.renderUpdate((0..<30).map(String.init), columns: 20, rows: 5))

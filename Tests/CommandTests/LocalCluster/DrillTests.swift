@@ -174,7 +174,7 @@ struct DrillTests {
     @Test func sameSeedProducesSameFaults() {
         func faults(_ seed: UInt64) -> [DrillPlan.Fault] {
             var plan = DrillPlan(seed: seed, interval: .seconds(5))
-            return (0..<20).compactMap { _ in plan.nextFault(running: [1, 2, 3]) }
+            return (0..<20).compactMap { _ in plan.nextFault(runningNodeNumbers: [1, 2, 3]) }
         }
         #expect(faults(7) == faults(7))
         #expect(faults(7) != faults(8))
@@ -185,7 +185,7 @@ struct DrillTests {
         var kills = 0
         var nodes: Set<Int> = []
         for _ in 0..<400 {
-            let next = plan.nextFault(running: [1, 3])
+            let next = plan.nextFault(runningNodeNumbers: [1, 3])
             let fault = try #require(next)
             nodes.insert(fault.node)
             switch fault {
@@ -197,7 +197,7 @@ struct DrillTests {
         }
         #expect(nodes == [1, 3])
         #expect((250...350).contains(kills))
-        let none = plan.nextFault(running: [])
+        let none = plan.nextFault(runningNodeNumbers: [])
         #expect(none == nil)
     }
 }

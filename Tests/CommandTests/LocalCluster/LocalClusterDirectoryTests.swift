@@ -23,8 +23,8 @@ struct LocalClusterDirectoryTests {
             process: ProcessIdentity(pid: getpid()),
             startedAt: Date(timeIntervalSince1970: 1000.25),
             lastAction: LocalClusterState.Action(kind: .paused, at: Date(timeIntervalSince1970: 2000)))
-        state.update(second)
-        state.update(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
+        state.insertOrReplace(second)
+        state.insertOrReplace(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
         try home.save(state)
         #expect(try home.loadState() == state)
         #expect(state.nodes.map(\.index) == [1, 2])
@@ -47,11 +47,11 @@ struct LocalClusterDirectoryTests {
     @Test func restartedNodeGetsItsSavedSettings() throws {
         var state = LocalClusterState(cluster: "here")
         state.redis = LocalClusterState.Redis(port: 6400)
-        state.update(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
+        state.insertOrReplace(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
         let node = LocalClusterState.Node(
             index: 2, httpPort: 8001, peerPort: 9001, settings: ["sync": "interval:20ms", "max-queued": "7"])
-        state.update(node)
-        let arguments = try LocalNodeLauncher(home: home).arguments(of: node, in: state)
+        state.insertOrReplace(node)
+        let arguments = try LocalNodeLauncher(home: home).launchArguments(for: node, in: state)
         let command = try NodeCommand.parse(Array(arguments.dropFirst()))
         let settings = try NodeSettings(
             SettingSources(options: command.options), processors: 1)
@@ -73,9 +73,9 @@ struct LocalClusterDirectoryTests {
 
     @Test func unknownNodeErrorListsExistingNodes() throws {
         var state = LocalClusterState()
-        state.update(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
-        state.update(LocalClusterState.Node(index: 3, httpPort: 8002, peerPort: 9002))
-        let failure = #expect(throws: CommandFailure.self) { try home.requireNode(2, in: state) }
+        state.insertOrReplace(LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
+        state.insertOrReplace(LocalClusterState.Node(index: 3, httpPort: 8002, peerPort: 9002))
+        let failure = #expect(throws: CommandFailure.self) { try home.requireNode(number: 2, in: state) }
         #expect(failure?.message == "node-2 does not exist; the local cluster has node-1, node-3")
     }
 
@@ -115,7 +115,7 @@ struct LocalClusterDirectoryTests {
     @Test func nodeConditionReflectsProcessStateAndLastAction() throws {
         let now = Date(timeIntervalSince1970: 1000)
         var node = LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000)
-        #expect(node.processStatus.text(at: now) == "stopped")
+        #expect(node.processStatus.displayText(at: now) == "stopped")
         node.process = ProcessIdentity(pid: getpid())
         #expect(node.processStatus == .running)
 
@@ -123,9 +123,9 @@ struct LocalClusterDirectoryTests {
         node.process = try JSONDecoder().decode(ProcessIdentity.self, from: Data(gone.utf8))
         #expect(node.processStatus == .exited)
         node.lastAction = LocalClusterState.Action(kind: .killed, at: now - 3)
-        #expect(node.processStatus.text(at: now) == "killed 3s ago")
+        #expect(node.processStatus.displayText(at: now) == "killed 3s ago")
         node.lastAction = LocalClusterState.Action(kind: .stopped, at: now - 300)
-        #expect(node.processStatus.text(at: now) == "stopped 5m ago")
+        #expect(node.processStatus.displayText(at: now) == "stopped 5m ago")
         node.lastAction = LocalClusterState.Action(kind: .paused, at: now)
         #expect(node.processStatus == .exited, "the process exited while paused")
     }

@@ -12,7 +12,7 @@ struct PortsTests {
 
         init(_ kind: __socket_type) throws {
             descriptor = socket(AF_INET, Int32(kind.rawValue), 0)
-            var address = Ports.loopbackAddress(0)
+            var address = Ports.loopbackAddress(port: 0)
             var size = socklen_t(MemoryLayout<sockaddr_in>.size)
             let descriptor = descriptor
             try withUnsafeMutablePointer(to: &address) { pointer in
@@ -31,8 +31,8 @@ struct PortsTests {
     @Test func portWithListenerIsInUseAndErrorNamesProcess() throws {
         let holder = try BoundSocket(SOCK_STREAM)
         #expect(!Ports.isFree(holder.port))
-        #expect(Ports.listeningProcess(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
-        let failure = #expect(throws: CommandFailure.self) { try requireFreePort(holder.port, for: "node-2") }
+        #expect(Ports.describeProcess(listeningOn: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
+        let failure = #expect(throws: CommandFailure.self) { try requireFreePort(holder.port, forNodeNamed: "node-2") }
         let message = failure?.message ?? ""
         for part in ["port \(holder.port)", "node-2", "PID \(getpid())", "--ports auto"] {
             #expect(message.contains(part), "\(message)")
@@ -44,7 +44,7 @@ struct PortsTests {
     @Test func owningProcessIsFoundForEachOfManyPorts() throws {
         let holders = try (1...60).map { _ in try BoundSocket(SOCK_STREAM) }
         for holder in holders {
-            #expect(Ports.listeningProcess(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
+            #expect(Ports.describeProcess(listeningOn: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
         }
         withExtendedLifetime(holders) {}
     }
@@ -52,16 +52,16 @@ struct PortsTests {
     /// Another process may use some of these ports for TCP, but is unlikely to use all of them.
     @Test func portBoundForUDPIsFreeOnlyForTCP() throws {
         let holders = try (1...20).map { _ in try BoundSocket(SOCK_DGRAM) }
-        #expect(holders.contains { Ports.isFree($0.port) && Ports.listeningProcess(of: $0.port) == nil })
-        for holder in holders { #expect(!Ports.isFree(holder.port, udp: true)) }
+        #expect(holders.contains { Ports.isFree($0.port) && Ports.describeProcess(listeningOn: $0.port) == nil })
+        for holder in holders { #expect(!Ports.isFree(holder.port, includingUDP: true)) }
         withExtendedLifetime(holders) {}
     }
 
     @Test func firstFreePortSkipsBoundAndReservedPorts() throws {
         let holder = try BoundSocket(SOCK_STREAM)
-        let first = try #require(Ports.firstFree(from: holder.port))
+        let first = try #require(Ports.firstFreePort(from: holder.port))
         #expect(first > holder.port)
-        let second = try #require(Ports.firstFree(from: holder.port, except: [first]))
+        let second = try #require(Ports.firstFreePort(from: holder.port, except: [first]))
         #expect(second > first)
         withExtendedLifetime(holder) {}
     }
@@ -77,9 +77,9 @@ struct PortsTests {
     @Test func fixedPortsAreConsecutiveAndFailIfInUse() throws {
         let holder = try BoundSocket(SOCK_STREAM)
         let choice = PortChoice.fixed(from: holder.port - 1)
-        let failure = #expect(throws: CommandFailure.self) { try choice.httpPort(index: 2, taken: []) }
+        let failure = #expect(throws: CommandFailure.self) { try choice.httpPort(nodeNumber: 2, takenPorts: []) }
         #expect(failure?.message.contains("port \(holder.port) for node-2 is in use") == true)
-        let automatic = try PortChoice.automatic.httpPort(index: 2, taken: [8000])
+        let automatic = try PortChoice.automatic.httpPort(nodeNumber: 2, takenPorts: [8000])
         #expect(automatic > 8000)
         withExtendedLifetime(holder) {}
     }

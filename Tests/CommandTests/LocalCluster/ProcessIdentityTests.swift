@@ -6,7 +6,8 @@ import Testing
 /// Launching detached processes, and signalling only the intended process.
 struct ProcessIdentityTests {
     private func launch(_ script: String, log: String = "/dev/null") throws -> ProcessIdentity {
-        try launchDetached("/bin/sh", ["-c", script], environment: ["PATH": "/usr/bin:/bin"], log: log)
+        try launchDetached(
+            executable: "/bin/sh", arguments: ["-c", script], environment: ["PATH": "/usr/bin:/bin"], logPath: log)
     }
 
     @Test func aProcessIsRunningThenStoppedThenGone() async throws {
@@ -63,7 +64,7 @@ struct ProcessIdentityTests {
 
     @Test func launchingMissingExecutableThrows() {
         #expect(throws: LaunchError.self) {
-            try launchDetached("/does/not/exist", [], environment: [:], log: "/dev/null")
+            try launchDetached(executable: "/does/not/exist", arguments: [], environment: [:], logPath: "/dev/null")
         }
     }
 

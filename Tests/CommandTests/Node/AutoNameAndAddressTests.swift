@@ -14,7 +14,7 @@ import Testing
     private func claimDirectory() throws -> AutoNamedDirectory {
         var warnings: [String] = []
         defer { #expect(warnings == []) }
-        return try AutoNamedDirectory.acquire(in: directory.path + "/data", of: "default", warnings: &warnings)
+        return try AutoNamedDirectory.acquire(in: directory.path + "/data", forCluster: "default", warnings: &warnings)
     }
 
     /// Writes the identity file of a node that has started once but has not installed a view.
@@ -63,7 +63,8 @@ import Testing
     }
 
     @Test func autoAdvertiseFindsNumericIPv4Address() async throws {
-        let address = try await AdvertiseAddress.detect([Address(host: "127.0.0.1", port: 6379)], ipv4Only: true)
+        let address = try await AdvertiseAddress.detectLocalAddress(
+            routingTo: [Address(host: "127.0.0.1", port: 6379)], ipv4Only: true)
         #expect(isNumericHost(address) && !address.contains(":"))
     }
 }

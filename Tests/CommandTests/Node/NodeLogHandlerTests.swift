@@ -83,9 +83,9 @@ import Testing
 
     @Test func longValueIsTruncatedAtLimit() {
         let fits = String(repeating: "a", count: 4096)
-        #expect(JSONLogLine.truncated(fits) == fits)
-        #expect(JSONLogLine.truncated(fits + "a") == String(repeating: "a", count: 4093) + "…")
-        #expect(JSONLogLine.truncated(String(repeating: "\n", count: 2049)).utf8.count == 2046 + 3)
+        #expect(JSONLogLine.truncatedToValueLimit(fits) == fits)
+        #expect(JSONLogLine.truncatedToValueLimit(fits + "a") == String(repeating: "a", count: 4093) + "…")
+        #expect(JSONLogLine.truncatedToValueLimit(String(repeating: "\n", count: 2049)).utf8.count == 2046 + 3)
     }
 
     @Test func allLoggersFollowTheSharedLevel() throws {

@@ -34,7 +34,7 @@ import Testing
         let known = try files.read()
         let (offers, offer) = AsyncStream.makeStream(of: String.self)
         let watch = Task {
-            await files.watch(startingWith: known) { contents in
+            await files.watchForChanges(from: known) { contents in
                 let text = (try? contents.get()).map { String(decoding: $0[0], as: UTF8.self) } ?? "unreadable"
                 offer.yield(text)
                 return text != "bad"

@@ -97,8 +97,8 @@ import Testing
         var state = LocalClusterState()
         state.redis = LocalClusterState.Redis(port: 6400)
         let node = LocalClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000, settings: ["copies": "3"])
-        state.update(node)
-        let arguments = try LocalNodeLauncher(home: home).arguments(of: node, in: state)
+        state.insertOrReplace(node)
+        let arguments = try LocalNodeLauncher(home: home).launchArguments(for: node, in: state)
         #expect(Set(arguments).isSuperset(of: ["--registry", "--callback-secrets", "--copies"]))
         #expect(Set(arguments).isDisjoint(with: Self.renamed.map { "--" + $0.0 }))
         withExtendedLifetime(directory) {}

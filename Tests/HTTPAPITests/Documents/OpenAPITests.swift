@@ -199,7 +199,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
     }
 
     @Test func problemResponsesMatchTheirSchema() async throws {
-        let problem: JSONValue = Schemas.reference("Problem")
+        let problem: JSONValue = Schemas.reference(toSchema: "Problem")
         for actual in [
             try await api.submit("{"), try await api.submit(#"{"priority":0}"#), try await api(.get, "/none"),
             try await api(.put, "/tasks"), try await api(.get, "/tasks/01900000-0000-7000-8000-000000000002"),

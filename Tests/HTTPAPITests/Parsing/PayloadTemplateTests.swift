@@ -7,8 +7,8 @@ import Testing
         #"{"id": 1.50, "name": "Ann \"B\"", "to": ["a@b", {"x": null}], "n": {"deep": {"er": true}} , "e": []}"#
 
     private func filled(_ template: String, upTo limit: Int = 1000) -> String? {
-        let bytes = PayloadTemplate(Array(template.utf8)).rendered(upTo: limit) { path in
-            JSONPullParser.value(at: path.split(separator: ".")[...], in: Array(Self.message.utf8))
+        let bytes = PayloadTemplate(Array(template.utf8)).rendered(maxBytes: limit) { path in
+            JSONPullParser.rawValue(atPath: path.split(separator: ".")[...], in: Array(Self.message.utf8))
         }
         return bytes.map { String(decoding: $0, as: UTF8.self) }
     }
@@ -37,7 +37,8 @@ import Testing
     }
 
     @Test func multilineValueIsFlattenedInsideAString() {
-        let filled = PayloadTemplate(Array(#""x{{a}}""#.utf8)).rendered(upTo: 100) { _ in Array("[1,\n2]".utf8)[...] }
+        let filled = PayloadTemplate(Array(#""x{{a}}""#.utf8)).rendered(maxBytes: 100) { _ in Array("[1,\n2]".utf8)[...]
+        }
         #expect(filled == Array(#""x[1, 2]""#.utf8))
     }
 }

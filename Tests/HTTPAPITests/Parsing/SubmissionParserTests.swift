@@ -9,7 +9,7 @@ import Testing
 private func parse(_ body: String) throws -> (spec: TaskSpec?, errors: [ProblemDocument.Item]) {
     var parser = JSONPullParser(Array(body.utf8))
     let outcome = try SubmissionParser.parse(&parser, now: Samples.time)
-    try parser.expectEndOfInput()
+    try parser.requireEndOfInput()
     switch outcome {
     case .spec(let spec): return (spec, [])
     case .invalid(let errors): return (nil, errors)

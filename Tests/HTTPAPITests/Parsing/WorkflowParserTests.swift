@@ -46,7 +46,7 @@ import Testing
         #expect(draft.steps[2].spec.dependencies.onFailure == .run)
         #expect(draft.steps[2].spec.dependencies.parents.count == 1)
         let ids = (1...4).map { TaskID(high: 1, low: $0) }
-        let specs = draft.specs(ids: ids)
+        let specs = draft.rootAndStepSpecs(ids: ids)
         #expect(specs.count == 4 && specs[0].isWorkflow)
         #expect(specs[1].dependencies.parents == [ids[2]])
         #expect(specs[3].dependencies.parents.first == ids[1])
@@ -141,7 +141,8 @@ import Testing
         #expect(try parse(body + " ").idempotency?.body != draft.idempotency?.body)
         let plain = #"{"tasks":[{"ref":"a","task_type":"t"}]}"#
         #expect(try parse(plain).idempotency == nil)
-        #expect(try WorkflowParser.parse(Array(plain.utf8), now: Samples.time, key: "h").idempotency?.key == "h")
+        #expect(
+            try WorkflowParser.parse(Array(plain.utf8), now: Samples.time, idempotencyKey: "h").idempotency?.key == "h")
         #expect(
             errors(#"{"tasks":[{"ref":"a","task_type":"t"}],"idempotency_window":60}"#).map(\.pointer) == [
                 "/idempotency_window"
@@ -155,7 +156,7 @@ import Testing
     /// Workflow steps inherit queue defaults like any other task.
     @Test func stepsInheritDefaultsFromTheirQueue() throws {
         var settings = ClusterSettings()
-        settings = try settings.applying(.queue("mail", [.maxRetries(9), .timeout(1500)]), in: 7)
+        settings = try settings.applying(.queue("mail", [.maxRetries(9), .timeout(1500)]), forViewNumber: 7)
         let body = #"{"tasks":[{"ref":"a","task_type":"t","queue":"mail"},{"ref":"b","task_type":"t"}]}"#
         let draft = try WorkflowParser.parse(Array(body.utf8), now: Samples.time, settings: settings)
         #expect(draft.steps.map(\.spec.retry.maxRetries) == [9, 3])

@@ -47,7 +47,7 @@ import Testing
         _ = try await api(.patch, "/api/queues/images", body: #"{"concurrency": 1}"#)
         let again = try await put(Self.shopApp)
         #expect(try reportedParts(again, "overridden") == ["queues/images"])
-        #expect(api.service.settings.lastSeen?.queue("images").concurrency == 1)
+        #expect(api.service.settings.lastSeen?.queueSettings(named: "images").concurrency == 1)
     }
 
     /// Fields of the submission override the defaults of its task type, which override the defaults of its queue.

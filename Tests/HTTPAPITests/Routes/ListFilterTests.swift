@@ -107,7 +107,7 @@ import Testing
         var gate = plain
         gate.workflow = WorkflowPart(workflow: Samples.id, ref: TaskSpec.gateRef, role: .step)
         let tasks = [
-            Self.blocked(5, plain), Self.blocked(4, .signalTaskSpec(named: "paid", awaitedFor: nil)),
+            Self.blocked(5, plain), Self.blocked(4, .signalTaskSpec(named: "paid", waitMilliseconds: nil)),
             Self.blocked(3, gate),
             Self.blocked(2, dependent, parents: [nil]),
             Self.blocked(1, dependent, parents: [ParentOutcome(end: .completed)]),
@@ -124,7 +124,7 @@ import Testing
     }
 
     @Test func aScanStopsAtItsLimitAndReturnsACursor() async throws {
-        let signal = Self.blocked(4, .signalTaskSpec(named: "paid", awaitedFor: nil))
+        let signal = Self.blocked(4, .signalTaskSpec(named: "paid", waitMilliseconds: nil))
         api.service.update { $0.page = TaskPage(tasks: [signal], next: signal.id, missing: [Samples.node(2)]) }
         let page = try await list("awaiting_approval=true")
         #expect(page.tasks.isEmpty)

@@ -39,7 +39,7 @@ import Testing
     }
 
     @Test func labelsAreEscaped() {
-        let text = PrometheusText([.labeledMetric("a", .gauge, "A.", by: "l", [("\"\\\n", 1)])])
+        let text = PrometheusText([.labeledMetric("a", .gauge, "A.", labelName: "l", valuesByLabel: [("\"\\\n", 1)])])
         #expect(String(decoding: text.bytes, as: UTF8.self).hasSuffix("a{l=\"\\\"\\\\\\n\"} 1\n"))
     }
 

@@ -156,7 +156,7 @@ import Testing
 
     @Test func scheduledTasksAreListedWithTheirFiringTime() async throws {
         let spec = TaskSpec(type: "echo").makeSpec(
-            forFiring: Firing(schedule: "nightly", version: 7, time: Samples.time), delay: 0)
+            forFiring: Firing(schedule: "nightly", version: 7, time: Samples.time), delayMilliseconds: 0)
         let snapshot = TaskSnapshot(
             id: Samples.id, spec: spec, status: .pending, owner: Samples.node(1), createdAt: Samples.time)
         api.service.update { $0.page = TaskPage(tasks: [snapshot], next: nil, missing: []) }

@@ -171,7 +171,7 @@ import Testing
         ("wait", nil), (",;", nil),
     ])
     func preferHeaderIsParsedOrIgnored(header: String, wait: RequestedWait?) throws {
-        #expect(try RequestedWait.parse(query: nil, prefer: [header]) == wait)
+        #expect(try RequestedWait.parse(waitParameter: nil, preferHeaders: [header]) == wait)
     }
 
     @Test func submittedByIsAcceptedInEveryTaskDefinition() async throws {

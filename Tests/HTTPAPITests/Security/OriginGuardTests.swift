@@ -36,7 +36,7 @@ import Testing
         let listening = Address(host: address, port: 8000)
         do {
             _ = try await OriginGuard(listeningOn: listening, publicOrigins: publicURLs.compactMap(WebOrigin.init))
-                .checkOrigin(of: request) {
+                .validateOrigin(of: request) {
                     members
                 }
             return nil

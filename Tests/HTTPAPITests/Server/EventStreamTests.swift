@@ -247,7 +247,7 @@ import Testing
         let node = NodeID(name: Samples.node(1), generation: Generation(1))
         func event(_ kind: StreamEvent.Kind, _ number: UInt64) -> StreamEvent {
             StreamEvent(kind, number, from: node, at: Samples.time) {
-                $0.put(.reason, String(repeating: "x", count: 300))
+                $0.writeMember(.reason, String(repeating: "x", count: 300))
             }
         }
         var backlog = EventBacklog()

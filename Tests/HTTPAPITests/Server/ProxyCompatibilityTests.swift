@@ -35,7 +35,7 @@ import Testing
         ("GET /api/events HTTP/1.1\r\nHost: x\r\n\r\n", "no-store"),
     ])
     func responsesHaveDateAndCacheControlHeaders(request: String, control: String) async throws {
-        let now = wallClock()
+        let now = currentWallClockTime()
         try await withServer(settings: Self.settings()) { server in
             let head = try await server.withConnection { client in
                 try await client.send(request)
@@ -44,7 +44,7 @@ import Testing
             #expect(head.contains("\r\nCache-Control: \(control)\r\n"), "\(head)")
             let date = head.split(separator: "\r\n").first { $0.hasPrefix("Date: ") }?.dropFirst(6)
             let time = try #require(date.flatMap { Timestamp(httpDate: String($0), now: now) })
-            #expect(time.milliseconds > now.milliseconds - 1000 && time <= wallClock())
+            #expect(time.milliseconds > now.milliseconds - 1000 && time <= currentWallClockTime())
         }
     }
 

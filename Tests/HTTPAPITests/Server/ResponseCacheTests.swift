@@ -159,6 +159,6 @@ import Testing
 
     @Test func serverTimingIsExposedToMemberOrigins() {
         let headers = Response(status: .ok).withCORSHeaders(allowing: "http://127.0.0.1:8001").headers
-        #expect(headers[.constant("Access-Control-Expose-Headers")]?.contains("Server-Timing") == true)
+        #expect(headers[.fromLiteral("Access-Control-Expose-Headers")]?.contains("Server-Timing") == true)
     }
 }

@@ -33,7 +33,7 @@ final class AuthenticatedRouteHarness: Sendable {
         }
     }
 
-    static let root = Caller.newToken(named: "root")
+    static let root = Caller.generateTokenSecret(named: "root")
 
     let service = FakeService()
     let authenticator: TokenAuthenticator

@@ -116,8 +116,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             return state.archiveReport
         }
     }
-    func recentSamples(seconds: Int) async -> ClusterSamples { update { $0.recentSamples } }
-    func clientAddresses() async -> [Address] { update { $0.liveStats.members.map(\.http) } }
+    func recentSamples(lastSeconds: Int) async -> ClusterSamples { update { $0.recentSamples } }
+    func memberHTTPAddresses() async -> [Address] { update { $0.liveStats.members.map(\.http) } }
 
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
         update { state in
@@ -184,7 +184,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             specs.map { spec in
                 if let rejection = state.rejection { return .rejected(rejection) }
                 if spec.type == "unknown" { return .rejected(.unknownTaskType(nearest: "echo")) }
-                let id = state.generator.next(for: LedgerID(1), microseconds: 1_800_000_000_000_000)
+                let id = state.generator.nextID(for: LedgerID(1), microsecondsSinceEpoch: 1_800_000_000_000_000)
                 state.submitted.append(spec)
                 state.tasks[id] = TaskSnapshot(
                     id: id, spec: spec, status: .pending, owner: Samples.node(1), createdAt: Samples.time)
@@ -203,7 +203,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             return .accepted(
                 (0...workflow.steps.count).map { _ in
                     AcceptedTask(
-                        id: state.generator.next(for: LedgerID(1), microseconds: 1_800_000_000_000_000),
+                        id: state.generator.nextID(for: LedgerID(1), microsecondsSinceEpoch: 1_800_000_000_000_000),
                         status: .blocked, owner: Samples.node(1), durability: .replicated,
                         holders: [Samples.node(1), Samples.node(2)], createdAt: Samples.time)
                 })
@@ -217,7 +217,9 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             state.drafts.append(more)
             return state.workflowExtension
                 ?? .accepted(
-                    more.steps.map { _ in state.generator.next(for: LedgerID(1), microseconds: 1_800_000_000_000_000) })
+                    more.steps.map { _ in
+                        state.generator.nextID(for: LedgerID(1), microsecondsSinceEpoch: 1_800_000_000_000_000)
+                    })
         }
     }
 
@@ -236,8 +238,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         update { $0.workflowProgress }
     }
 
-    func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
-        if let detached = update({ $0.tasks[id]?.detached }), await !hasCapacity(Int(detached.byteCount)) {
+    func task(_ id: TaskID, wait: Duration?, hasCapacityForBytes: @Sendable (Int) async -> Bool) async -> TaskLookup {
+        if let detached = update({ $0.tasks[id]?.detached }), await !hasCapacityForBytes(Int(detached.byteCount)) {
             return .unavailable("no room")
         }
         if let wait, update({ $0.tasks[id].map { !$0.status.isFinal } ?? false }) {
@@ -307,7 +309,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     }
 
     func raiseFeatureLevel() async -> SubmissionRejection? { nil }
-    func groupStepIDs(forRefs refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
+    func idsOfGroupedSteps(named refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
         TaskID]
     { [:] }
 
@@ -353,7 +355,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
                 return .applied(state.settings ?? ClusterSettings())
             }
             do throws(SettingsRejection) {
-                let settings = try (state.settings ?? ClusterSettings()).applying(operation, in: 7)
+                let settings = try (state.settings ?? ClusterSettings()).applying(operation, forViewNumber: 7)
                 state.settings = settings
                 return .applied(settings)
             } catch {
@@ -391,7 +393,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             if let outcome = state.appOutcome { return outcome }
             let before = state.settings ?? ClusterSettings()
             do throws(SettingsRejection) {
-                let after = try before.applying(operation, in: 7)
+                let after = try before.applying(operation, forViewNumber: 7)
                 if !isDryRun { state.settings = after }
                 return .applied(AppReport(app, from: before, to: after))
             } catch {
@@ -424,16 +426,16 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             return state.recoveryOutcome
         }
     }
-    func drain(leave: Bool) async { update { $0.drains.append(leave) } }
+    func drain(thenLeave: Bool) async { update { $0.drains.append(thenLeave) } }
     func setLogLevel(_ level: Logger.Level, for time: Duration?, on node: NodeName) async -> NodeAdminOutcome {
         update { state in
             state.logLevelChanges.append("\(node) \(level)" + (time.map { " \($0)" } ?? ""))
             return state.nodeAdminOutcome
         }
     }
-    func drainNode(_ node: NodeName, leave: Bool) async -> NodeAdminOutcome {
+    func drainNode(_ node: NodeName, thenLeave: Bool) async -> NodeAdminOutcome {
         update { state in
-            state.drainedNodes[node] = leave
+            state.drainedNodes[node] = thenLeave
             return state.nodeAdminOutcome
         }
     }

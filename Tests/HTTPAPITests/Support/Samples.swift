@@ -112,7 +112,7 @@ enum Samples {
 
     static let metrics: [Metric] = [
         .counter("a_total", "Counts.", 7), .gauge("b", "There is none now.", nil),
-        .labeledMetric("c", .gauge, "By one label.", by: "queue", [("x", 1), ("y", 0.25)]),
+        .labeledMetric("c", .gauge, "By one label.", labelName: "queue", valuesByLabel: [("x", 1), ("y", 0.25)]),
         .histogram("d_seconds", "How long.", Histogram(bounds: [0.5, 1], counts: [2, 0, 1], sum: 9.5)),
     ]
 

@@ -144,7 +144,7 @@ final class RawSocket: Sendable {
 
     func write(_ kind: FrameKind, number: UInt32 = 0, _ frame: Frame = Frame(0, [])) async throws {
         var bytes: [UInt8] = []
-        bytes.write(kind, number: number, frame)
+        bytes.appendEncodedFrame(kind: kind, requestNumber: number, frame)
         try await write(bytes)
     }
 

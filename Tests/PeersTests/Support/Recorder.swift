@@ -83,8 +83,8 @@ final class Recorder: PeerDelegate {
         respond(request, peer, reply)
     }
     func received(message: Frame, from peer: NodeID) { record(.message(message, peer)) }
-    func linkUp(_ peer: NodeID, version: UInt16) { record(.linkUp(peer, version)) }
-    func linkDown(_ peer: NodeID, _ reason: LinkEnd) { record(.linkDown(peer, reason)) }
+    func linkDidOpen(to peer: NodeID, protocolVersion: UInt16) { record(.linkUp(peer, protocolVersion)) }
+    func linkDidClose(to peer: NodeID, reason: LinkEnd) { record(.linkDown(peer, reason)) }
     func peerProcessExited(_ peer: NodeID) { record(.processGone(peer)) }
     func handlePeerEvent(_ event: PeerEvent) { record(.event(event)) }
 }

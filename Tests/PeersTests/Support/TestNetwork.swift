@@ -23,7 +23,7 @@ private final class SingleKeyPolicy: LinkKeyPolicy {
     init(_ key: ClusterKey?) { clusterKey = key }
 
     func key(toDial address: Address) -> ClusterKey? { clusterKey }
-    func key(accepting id: KeyID) -> ClusterKey? { clusterKey?.id == id ? clusterKey : nil }
+    func acceptedKey(withID id: KeyID) -> ClusterKey? { clusterKey?.id == id ? clusterKey : nil }
     var acceptsPlain: Bool { clusterKey == nil }
-    func handleRejection(_ peer: Address?, _ reason: LinkRejection) {}
+    func reportRejectedLink(peer: Address?, reason: LinkRejection) {}
 }

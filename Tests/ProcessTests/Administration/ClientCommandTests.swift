@@ -24,8 +24,8 @@ extension ProcessTests {
             func run(_ line: String) async throws -> (code: Int32, standard: String, error: String) {
                 let log = "\(cluster.workDirectory)/output-\(UUID().uuidString)"
                 let process = try launchDetached(
-                    "/bin/sh", ["-c", "{ \"$0\" \(line)\n} 2>'\(log).error'", Binary.path()],
-                    environment: Binary.environment.merging(["APUS_URL": cluster.nodes[0].url]) { $1 }, log: log)
+                    executable: "/bin/sh", arguments: ["-c", "{ \"$0\" \(line)\n} 2>'\(log).error'", Binary.path()],
+                    environment: Binary.environment.merging(["APUS_URL": cluster.nodes[0].url]) { $1 }, logPath: log)
                 let code = try await exitCode(of: process, within: .seconds(60))
                 let standard = try String(contentsOfFile: log, encoding: .utf8)
                 return (code, standard, try String(contentsOfFile: log + ".error", encoding: .utf8))

@@ -117,8 +117,9 @@ extension ProcessTests {
             // `script` gives the program a pseudo-terminal and copies its output to the log.
             guard let script = findExecutable("script") else { throw HarnessError("`script` is not installed") }
             let terminal = try launchDetached(
-                script, ["--quiet", "--flush", "--return", "--command", "exec '\(Binary.path())' top", "/dev/null"],
-                environment: Binary.environment.merging(["APUS_HOME": home, "TERM": "xterm"]) { $1 }, log: log)
+                executable: script,
+                arguments: ["--quiet", "--flush", "--return", "--command", "exec '\(Binary.path())' top", "/dev/null"],
+                environment: Binary.environment.merging(["APUS_HOME": home, "TERM": "xterm"]) { $1 }, logPath: log)
             let isDrawn = try await pollUntil(within: .seconds(20), every: .milliseconds(20)) {
                 screen().contains("SLOT TIME")
             }
@@ -134,8 +135,8 @@ extension ProcessTests {
         private func runPipeline(_ pipeline: String) async throws -> [Substring] {
             let log = supervisor.directory + "/piped"
             let shell = try launchDetached(
-                "/bin/sh", ["-c", "\"$0\" \(pipeline)", Binary.path()],
-                environment: Binary.environment.merging(["APUS_HOME": home]) { $1 }, log: log)
+                executable: "/bin/sh", arguments: ["-c", "\"$0\" \(pipeline)", Binary.path()],
+                environment: Binary.environment.merging(["APUS_HOME": home]) { $1 }, logPath: log)
             _ = try await exitCode(of: shell, within: .seconds(30))
             return try String(contentsOfFile: log, encoding: .utf8).split(separator: "\n")
         }

@@ -102,8 +102,9 @@ extension ProcessTests {
         {
             let log = directory + "/output-\(UUID().uuidString)"
             let shell = try launchDetached(
-                "/bin/sh", ["-c", "cd \"$1\" && shift && exec \"$@\"", "sh", directory, python] + arguments,
-                environment: Binary.environment, log: log)
+                executable: "/bin/sh",
+                arguments: ["-c", "cd \"$1\" && shift && exec \"$@\"", "sh", directory, python] + arguments,
+                environment: Binary.environment, logPath: log)
             // The fuzzer shares the processors with other tests, so it gets nearly all the time that the suite allows.
             let code = try await exitCode(of: shell, within: .seconds(320))
             return (code, try String(contentsOfFile: log, encoding: .utf8))

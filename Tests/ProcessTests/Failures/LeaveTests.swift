@@ -53,7 +53,7 @@ extension ProcessTests {
                 _ = try await node.submit("sleep", #"{"seconds": 25, "count_file": "runs.txt"}"#)
                 try await cluster.waitUntil("the task is running") { try !cluster.runs().isEmpty }
                 try node.signal(SIGTERM)
-                try await cluster.waitUntil("the node is leaving") { await !ClusterClient.isNodeReady(node.url) }
+                try await cluster.waitUntil("the node is leaving") { await !ClusterClient.isNodeReady(at: node.url) }
                 let startTime = ContinuousClock.now
                 #expect(try await node.terminate(within: .seconds(5)) == 128 + SIGTERM)
                 #expect(ContinuousClock.now - startTime < .seconds(2))

@@ -79,7 +79,7 @@ extension ProcessTests {
                 }
                 try pausedNode.signal(SIGCONT)
                 try await cluster.waitUntil("the node accepts its own tasks again", within: .seconds(10)) {
-                    guard await ClusterClient.isNodeReady(pausedNode.url) else { return false }
+                    guard await ClusterClient.isNodeReady(at: pausedNode.url) else { return false }
                     return try await pausedNode.submit("echo", "1").node == pausedNode.name
                 }
                 let open = try await cluster.nodes[0].cluster().members.reduce(0) { $0 + Int($1.load.open) }

@@ -52,7 +52,8 @@ enum Binary {
     ) async throws -> (code: Int32, output: String) {
         let log = home + ".output-\(UUID().uuidString)"
         let process = try launchDetached(
-            path(), arguments, environment: environment.merging(["APUS_HOME": home]) { $1 }, log: log)
+            executable: path(), arguments: arguments, environment: environment.merging(["APUS_HOME": home]) { $1 },
+            logPath: log)
         let code = try await exitCode(of: process, within: timeout)
         return (code, try String(contentsOfFile: log, encoding: .utf8))
     }

@@ -10,11 +10,11 @@ enum Curl {
         let output = FileManager.default.temporaryDirectory.appending(path: "apus-curl-\(UUID().uuidString)").path
         defer { unlink(output) }
         let process = try launchDetached(
-            curl,
-            [
+            executable: curl,
+            arguments: [
                 "--silent", "--show-error", "--max-time", "10", "--output", "/dev/null", "--dump-header", "-", "--data",
                 body, "--header", "content-type: application/json", url,
-            ], environment: Binary.environment, log: output)
+            ], environment: Binary.environment, logPath: output)
         let code = try await exitCode(of: process, within: .seconds(15))
         let text = try String(contentsOfFile: output, encoding: .utf8)
         guard code == 0 else { throw HarnessError("curl exited with \(code): \(text)") }

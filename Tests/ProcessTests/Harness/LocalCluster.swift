@@ -150,7 +150,8 @@ struct LocalCluster: Sendable {
 
     private static func unpack(_ archive: String, into directory: String) async throws {
         let log = directory + "/tar.log"
-        let tar = try launchDetached("/usr/bin/tar", ["-xzf", archive, "-C", directory], environment: [:], log: log)
+        let tar = try launchDetached(
+            executable: "/usr/bin/tar", arguments: ["-xzf", archive, "-C", directory], environment: [:], logPath: log)
         guard try await exitCode(of: tar, within: .seconds(20)) == 0 else {
             throw HarnessError("\(archive) cannot be unpacked: " + logExcerpt(of: log, lineCount: 5))
         }
@@ -168,7 +169,7 @@ struct LocalCluster: Sendable {
         try (0..<count).map { _ in
             for _ in 0..<1000 {
                 let port = UInt16.random(in: 12_000..<32_000)
-                if Ports.isFree(port, udp: true), reserve(port) { return port }
+                if Ports.isFree(port, includingUDP: true), reserve(port) { return port }
             }
             throw HarnessError("no free port between 12000 and 32000")
         }

@@ -116,9 +116,10 @@ struct ManualRunner {
         try? FileManager.default.removeItem(atPath: log)
         let script = #"cd "$0"; curl() { command curl --fail-with-body "$@"; }; eval "$1"; eval "$2""#
         return try launchDetached(
-            timeout, ["--kill-after=5", "300", "bash", "-c", script, directory, exports, command],
+            executable: timeout,
+            arguments: ["--kill-after=5", "300", "bash", "-c", script, directory, exports, command],
             environment: environment,
-            log: log
+            logPath: log
         )
     }
 

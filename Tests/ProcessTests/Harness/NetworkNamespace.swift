@@ -34,8 +34,9 @@ struct NetworkNamespace: Hashable, Sendable {
         try (commands.joined(separator: "\n") + "\n").write(toFile: batch, atomically: true, encoding: .utf8)
         let namespaceArguments = namespace.map { ["-n", $0.name] } ?? []
         let process = try launchDetached(
-            ipPath, namespaceArguments + ["-batch", batch], environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
-            log: batch + ".log"
+            executable: ipPath, arguments: namespaceArguments + ["-batch", batch],
+            environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
+            logPath: batch + ".log"
         )
         guard try await exitCode(of: process, within: .seconds(10)) == 0 else {
             throw HarnessError("ip failed:\n" + logExcerpt(of: batch + ".log", lineCount: 5))

@@ -102,7 +102,7 @@ final class PortForwarder: Sendable {
     private static func withLoopbackAddress(
         _ port: UInt16, _ body: (UnsafePointer<sockaddr>, socklen_t) -> Int32
     ) -> Bool {
-        var address = Ports.loopbackAddress(port)
+        var address = Ports.loopbackAddress(port: port)
         return withUnsafePointer(to: &address) { pointer in
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
                 body($0, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0

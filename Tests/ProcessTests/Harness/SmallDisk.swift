@@ -17,8 +17,8 @@ struct SmallDisk: Sendable {
             mount -t tmpfs -o size=\(megabytes)m tmpfs "$0" && echo mounted && exec sleep 900
             """
         holder = try launchDetached(
-            unshare, ["--mount", "sh", "-c", script, directory],
-            environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"], log: log)
+            executable: unshare, arguments: ["--mount", "sh", "-c", script, directory],
+            environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"], logPath: log)
         try supervisor.adopt(holder)
         let isMounted = try await pollUntil(within: .seconds(5), every: .milliseconds(10)) {
             guard holder.isAlive else {

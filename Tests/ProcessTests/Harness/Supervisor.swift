@@ -46,8 +46,9 @@ final class Supervisor: Sendable {
         pipe = open(directory + "/pipe", O_RDWR | O_CLOEXEC)
         guard pipe >= 0 else { throw HarnessError("open: \(String(cString: strerror(errno)))") }
         shell = try launchDetached(
-            "/bin/sh", ["-c", Self.script, directory], environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
-            log: "/dev/null")
+            executable: "/bin/sh", arguments: ["-c", Self.script, directory],
+            environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
+            logPath: "/dev/null")
     }
 
     /// Registers a process to be killed when the test ends.

@@ -9,8 +9,10 @@ extension ProcessTests {
         @Test func tearDownKillsUnregisteredProcessButNotUnrelatedProcess() async throws {
             let supervisor = try Supervisor()
             let process = try launchDetached(
-                "/bin/sleep", ["600"], environment: ["APUS_HOME": supervisor.directory + "/home"], log: "/dev/null")
-            let unrelated = try launchDetached("/bin/sleep", ["600"], environment: [:], log: "/dev/null")
+                executable: "/bin/sleep", arguments: ["600"],
+                environment: ["APUS_HOME": supervisor.directory + "/home"], logPath: "/dev/null")
+            let unrelated = try launchDetached(
+                executable: "/bin/sleep", arguments: ["600"], environment: [:], logPath: "/dev/null")
             defer { unrelated.sendSignal(SIGKILL) }
             try await supervisor.tearDown()
             #expect(try await process.waitForExit(within: .seconds(5)))

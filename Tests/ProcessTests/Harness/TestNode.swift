@@ -20,8 +20,9 @@ struct LaunchContext: Sendable {
     ) throws -> ProcessIdentity {
         let commandLine = commandPrefix + [executable] + arguments
         return try launchDetached(
-            commandLine[0], Array(commandLine.dropFirst()), environment: Binary.environment.merging(environment) { $1 },
-            log: log)
+            executable: commandLine[0], arguments: Array(commandLine.dropFirst()),
+            environment: Binary.environment.merging(environment) { $1 },
+            logPath: log)
     }
 }
 

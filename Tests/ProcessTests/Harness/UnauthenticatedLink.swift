@@ -34,7 +34,7 @@ struct UnauthenticatedLink: ~Copyable {
     /// Sends a frame. Errors are ignored, because the node may have closed the link.
     func send(_ kind: FrameKind, _ frame: Frame) {
         var bytes: [UInt8] = []
-        bytes.write(kind, number: kind == .request ? 1 : 0, frame)
+        bytes.appendEncodedFrame(kind: kind, requestNumber: kind == .request ? 1 : 0, frame)
         _ = Glibc.send(descriptor, bytes, bytes.count, Int32(MSG_NOSIGNAL))
     }
 

@@ -72,8 +72,9 @@ extension ProcessTests {
             try (input ?? "").write(toFile: file, atomically: true, encoding: .utf8)
             let log = directory.appending(path: "log").path
             let shell = try launchDetached(
-                "/bin/sh", ["-c", "cd \"$0\" && promtool \(arguments) <\"$1\"", Self.prometheusDirectory, file],
-                environment: Binary.environment, log: log)
+                executable: "/bin/sh",
+                arguments: ["-c", "cd \"$0\" && promtool \(arguments) <\"$1\"", Self.prometheusDirectory, file],
+                environment: Binary.environment, logPath: log)
             let code = try await exitCode(of: shell, within: .seconds(60))
             return (code, try String(contentsOfFile: log, encoding: .utf8))
         }

@@ -206,7 +206,7 @@ extension ProcessTests {
             #expect(other.code != 0 && other.output.contains("requires an API token"), "\(other.output)")
             let port = try #require(state.redis).port
             let isRejected = try await pollUntil(within: .seconds(30), every: .milliseconds(20)) {
-                sendRedisCommand(port, "KEYS *")?.hasPrefix("-NOAUTH") == true
+                sendRedisCommand(port: port, "KEYS *")?.hasPrefix("-NOAUTH") == true
             }
             #expect(isRejected)
             let password = try #require(try home.redisPassword(of: state))

@@ -136,9 +136,10 @@ extension ProcessTests {
                 ]
                 let followed = ids.map(\.description).joined(separator: ",")
                 let watcher = try launchDetached(
-                    "/usr/bin/curl", ["-siN", "--max-time", "120", "\(node.url)/api/events?task=\(followed)"],
+                    executable: "/usr/bin/curl",
+                    arguments: ["-siN", "--max-time", "120", "\(node.url)/api/events?task=\(followed)"],
                     environment: [:],
-                    log: events)
+                    logPath: events)
                 defer { kill(watcher.pid, SIGKILL) }
                 func streamContains(_ text: String) -> Bool {
                     (try? String(contentsOfFile: events, encoding: .utf8))?.contains(text) == true

@@ -20,7 +20,8 @@ extension ProcessTests {
                 if let token { arguments += ["-H", "Authorization: Bearer \(token)"] }
                 if let body { arguments += ["--json", body] }
                 process = try launchDetached(
-                    try #require(findExecutable("curl")), arguments, environment: [:], log: log)
+                    executable: try #require(findExecutable("curl")), arguments: arguments, environment: [:],
+                    logPath: log)
             }
 
             var text: String { get throws { try String(contentsOfFile: log, encoding: .utf8) } }

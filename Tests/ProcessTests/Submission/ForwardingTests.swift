@@ -32,7 +32,9 @@ extension ProcessTests {
             try await LocalCluster.run { cluster in
                 let draining = cluster.nodes[1]
                 _ = try await draining.send(.post, "/api/cluster/drain")
-                try await cluster.waitUntil("the node is draining") { await !ClusterClient.isNodeReady(draining.url) }
+                try await cluster.waitUntil("the node is draining") {
+                    await !ClusterClient.isNodeReady(at: draining.url)
+                }
                 let accepted = try await draining.submit("echo", "1")
                 #expect(accepted.node != draining.name)
                 #expect(try await cluster.awaitOutcomes(of: [accepted.id]).first?.status == "completed")

@@ -57,13 +57,13 @@ extension ProcessTests {
                 try await withWorker(cluster, handlers) { client in
                     let supervisor = try Supervisor()
                     let python = try launchDetached(
-                        "/bin/sh",
-                        [
+                        executable: "/bin/sh",
+                        arguments: [
                             "-c", "cd \"$0\" && exec python3 -B -c \"$1\" \"$2\"",
                             Manual.project.path
                                 + "/Sources/Clients/python", program, cluster.nodes[2].url,
                         ],
-                        environment: Binary.environment, log: supervisor.directory + "/log")
+                        environment: Binary.environment, logPath: supervisor.directory + "/log")
                     try supervisor.adopt(python)
                     let code = try await exitCode(of: python, within: .seconds(30))
                     #expect(code == 0, "\(logExcerpt(of: supervisor.directory + "/log", lineCount: 5))")

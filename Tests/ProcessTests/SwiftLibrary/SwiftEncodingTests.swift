@@ -34,7 +34,7 @@ extension ProcessTests {
 
             func sendWithRetry(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
-                wait: Duration
+                extraResponseTime: Duration
             ) async throws -> Data {
                 try await sendOnce(method, path, body, headers: headers, within: limit)
             }
@@ -82,7 +82,8 @@ extension ProcessTests {
             handlers.add(Photo.self) { task, _ in Photo.Output(seenAt: task.takenAt) }
             handlers.add(TextPhoto.self) { task, _ in task.takenAt }
             let completions = try await handlers.runLeasedTasks(
-                leaseResponse(type, #"{"name":"","takenAt":\#(date)}"#), at: RecordingTransport(), .init(label: "test"))
+                in: leaseResponse(type, #"{"name":"","takenAt":\#(date)}"#), cluster: RecordingTransport(),
+                logger: .init(label: "test"))
             #expect(
                 completions.map { String(decoding: $0, as: UTF8.self) }.first?.contains(#""result":\#(result)"#) == true
             )
@@ -96,7 +97,7 @@ extension ProcessTests {
                 (#"{"name":""}"#, "payload.takenAt: is missing"),
             ] {
                 let completions = try await handlers.runLeasedTasks(
-                    leaseResponse("photo", payload), at: RecordingTransport(), .init(label: "test"))
+                    in: leaseResponse("photo", payload), cluster: RecordingTransport(), logger: .init(label: "test"))
                 let text = String(decoding: try #require(completions.first), as: UTF8.self)
                 #expect(
                     text.contains(problem) && text.contains(#""retryable":true"#) && text.contains("invalid_payload"))

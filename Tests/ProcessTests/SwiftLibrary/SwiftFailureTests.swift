@@ -33,7 +33,7 @@ extension ProcessTests {
 
             func sendWithRetry(
                 _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
-                wait: Duration
+                extraResponseTime: Duration
             ) async throws -> Data {
                 try await sendOnce(method, path, body, headers: headers, within: limit)
             }

@@ -98,7 +98,8 @@ extension ProcessTests {
             let runs = [[1, 2], [3]].map { ids in
                 Task { [handlers] in
                     let response = "{\"leases\": [\(ids.map(lease).joined(separator: ","))], \"stop\": []}"
-                    return try await handlers.runLeasedTasks(Data(response.utf8), at: cluster, .init(label: "test"))
+                    return try await handlers.runLeasedTasks(
+                        in: Data(response.utf8), cluster: cluster, logger: .init(label: "test"))
                 }
             }
             while steps.withLock({ $0.isEmpty }) { await Task.yield() }

@@ -31,8 +31,8 @@ extension ProcessTests {
             func run(_ script: String, _ environment: [String: String] = [:]) async throws -> String {
                 let log = directory + "/\(UUID().uuidString).log"
                 let shell = try launchDetached(
-                    "/bin/sh", ["-ec", script, directory, CommandLine.arguments[0]],
-                    environment: Binary.environment.merging(environment) { $1 }, log: log)
+                    executable: "/bin/sh", arguments: ["-ec", script, directory, CommandLine.arguments[0]],
+                    environment: Binary.environment.merging(environment) { $1 }, logPath: log)
                 let code = try await exitCode(of: shell, within: .seconds(120))
                 let output = try String(contentsOfFile: log, encoding: .utf8)
                 try #require(code == 0, "\(output)")

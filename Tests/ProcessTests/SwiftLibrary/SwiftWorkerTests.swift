@@ -211,9 +211,9 @@ extension ProcessTests {
                     cd user && swift build && exec .build/debug/user
                     """
                 let process = try launchDetached(
-                    "/bin/sh", ["-c", script, directory, Manual.project.path],
+                    executable: "/bin/sh", arguments: ["-c", script, directory, Manual.project.path],
                     environment: ProcessInfo.processInfo.environment,
-                    log: directory + "/user.log")
+                    logPath: directory + "/user.log")
                 try supervisor.adopt(process)
                 struct Resize: TaskParameters {
                     static let taskType = "resize"

@@ -27,7 +27,7 @@ extension ProcessTests {
                 let ideal = Double(count * milliseconds) / 1000 / Double(cluster.nodes.count * 4)
                 let parts = shares.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value)" }.joined(separator: ", ")
                 reportMeasurement(
-                    "400 sleeps of 50 ms to one of 3 nodes with 4 slots: \(formatDuration(.seconds(makespan), digits: 2)), ideal \(formatDuration(.seconds(ideal), digits: 2)); \(parts)"
+                    "400 sleeps of 50 ms to one of 3 nodes with 4 slots: \(formatDuration(.seconds(makespan), decimalPlaces: 2)), ideal \(formatDuration(.seconds(ideal), decimalPlaces: 2)); \(parts)"
                 )
                 // The bound is generous because the test machine is shared with other work.
                 #expect(makespan <= 1.5 * ideal)

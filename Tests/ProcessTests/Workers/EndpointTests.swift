@@ -97,9 +97,11 @@ extension ProcessTests {
                 cluster in
                 do {
                     let application = try launchDetached(
-                        "/bin/sh",
-                        ["-c", "cd \"$0\" && exec python3 -c \"$1\"", supervisor.directory, Self.application],
-                        environment: Binary.environment, log: supervisor.directory + "/application.log")
+                        executable: "/bin/sh",
+                        arguments: [
+                            "-c", "cd \"$0\" && exec python3 -c \"$1\"", supervisor.directory, Self.application,
+                        ],
+                        environment: Binary.environment, logPath: supervisor.directory + "/application.log")
                     try supervisor.adopt(application)
                     try await cluster.waitUntil("the application is listening") {
                         (try? String(contentsOfFile: supervisor.directory + "/port", encoding: .utf8))?.hasSuffix("\n")

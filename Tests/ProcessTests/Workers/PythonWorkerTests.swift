@@ -68,8 +68,8 @@ extension ProcessTests {
             func startWorker() throws -> ProcessIdentity {
                 let script = "cd \"$0\" && exec python3 -B worker.py \"$@\""
                 let worker = try launchDetached(
-                    "/bin/sh", ["-c", script, supervisor.directory] + cluster.nodes.map(\.url),
-                    environment: Binary.environment, log: supervisor.directory + "/worker.log")
+                    executable: "/bin/sh", arguments: ["-c", script, supervisor.directory] + cluster.nodes.map(\.url),
+                    environment: Binary.environment, logPath: supervisor.directory + "/worker.log")
                 try supervisor.adopt(worker)
                 return worker
             }
@@ -135,7 +135,7 @@ extension ProcessTests {
                 #expect(!interrupted.isEmpty && Set(reruns.map(\.task)) == interrupted)
                 let latest = try #require(reruns.map(\.at).max()) - killedAt
                 reportMeasurement(
-                    "a killed worker's tasks start elsewhere within \(formatDuration(.seconds(latest), digits: 2))"
+                    "a killed worker's tasks start elsewhere within \(formatDuration(.seconds(latest), decimalPlaces: 2))"
                 )
                 // Tasks normally restart 5 s after the worker's connection closes. If the worker was connected to the
                 // killed node, no node sees the disconnect. The tasks then wait for the 30 s lease to expire, and
@@ -206,8 +206,9 @@ extension ProcessTests {
                     shift 2 && exec user/bin/python hello.py "$@"
                     """
                 let shell = try launchDetached(
-                    "/bin/sh", ["-c", script, directory, python, source] + fixture.cluster.nodes.map(\.url),
-                    environment: Binary.environment, log: directory + "/wheel.log")
+                    executable: "/bin/sh",
+                    arguments: ["-c", script, directory, python, source] + fixture.cluster.nodes.map(\.url),
+                    environment: Binary.environment, logPath: directory + "/wheel.log")
                 try fixture.supervisor.adopt(shell)
                 let code = try await exitCode(of: shell, within: .seconds(60))
                 let output = try String(contentsOfFile: directory + "/wheel.log", encoding: .utf8)
@@ -231,7 +232,7 @@ extension ProcessTests {
                 let task = try await fixture.cluster.awaitOutcomes(of: [id]).first
                 #expect(task?.status == "cancelled")
                 reportMeasurement(
-                    "a worker's task ends \(formatDuration(ContinuousClock.now - cancelTime, digits: 3)) after it was cancelled"
+                    "a worker's task ends \(formatDuration(ContinuousClock.now - cancelTime, decimalPlaces: 3)) after it was cancelled"
                 )
                 #expect(ContinuousClock.now - cancelTime < .seconds(5))
             }

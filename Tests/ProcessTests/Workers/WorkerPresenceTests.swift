@@ -18,8 +18,9 @@ extension ProcessTests {
         {
             let body = #"{"worker": "\#(name)", "task_types": ["resize"], "max": 4, "wait": 60}"#
             let worker = try launchDetached(
-                "/usr/bin/env", ["curl", "-s", "--json", body] + extraArguments + [node.url + "/api/leases"],
-                environment: Binary.environment, log: supervisor.directory + "/\(name)")
+                executable: "/usr/bin/env",
+                arguments: ["curl", "-s", "--json", body] + extraArguments + [node.url + "/api/leases"],
+                environment: Binary.environment, logPath: supervisor.directory + "/\(name)")
             try supervisor.adopt(worker)
             return worker
         }
@@ -64,7 +65,7 @@ extension ProcessTests {
                 try await workers(nodes[2]).first { $0.name == "web-3-7f3a" }?.state == "silent"
             }
             reportMeasurement(
-                "a killed worker is reported as silent after \(formatDuration(.now - killTime, digits: 1))")
+                "a killed worker is reported as silent after \(formatDuration(.now - killTime, decimalPlaces: 1))")
             #expect(ContinuousClock.now - killTime < .seconds(10))
 
             // The surviving worker leases a task, and other nodes report that task as running on the worker.

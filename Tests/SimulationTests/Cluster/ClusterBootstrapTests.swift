@@ -29,7 +29,7 @@ import Testing
     @Test func staleFounderClaimBlocksBootstrapUntilItExpires() throws {
         let cluster = ClusterFixture(WorldSettings(seed: 4, nodes: 3), starts: false)
         let redis = try #require(cluster.world.redis)
-        _ = redis.claimFounder(ClusterID(high: 9, low: 9), .seconds(10))
+        _ = redis.claimFounder(ClusterID(high: 9, low: 9), ttl: .seconds(10))
         for node in cluster.world.nodes { node.start() }
         cluster.world.run(for: .seconds(9))
         #expect(cluster.world.nodes.allSatisfy { $0.inspect { $0.view } == .some(nil) })

@@ -41,8 +41,10 @@ import Testing
         let settings = Self.settings(cluster)
         let first = try #require(settings.first ?? nil)
         #expect(settings.count == 3 && settings.allSatisfy { $0 == first })
-        #expect(first.queue("mail").isPaused && first.queue("mail").weight == 4 && first.queue("mail").timeout == 5000)
-        #expect(first.queue("other").maxRetries == 0)
+        #expect(
+            first.queueSettings(named: "mail").isPaused && first.queueSettings(named: "mail").weight == 4
+                && first.queueSettings(named: "mail").timeout == 5000)
+        #expect(first.queueSettings(named: "other").maxRetries == 0)
         #expect(first.applied.count == 4)
     }
 
@@ -57,10 +59,10 @@ import Testing
             Issue.record("\(received.outcomes)")
             return
         }
-        #expect(settings.queue("mail").isPaused)
+        #expect(settings.queueSettings(named: "mail").isPaused)
         cluster.world.nodes[0].start()
         #expect(cluster.waitUntilConverged())
-        #expect(Self.settings(cluster).allSatisfy { $0?.queue("mail").isPaused == true })
+        #expect(Self.settings(cluster).allSatisfy { $0?.queueSettings(named: "mail").isPaused == true })
     }
 
     /// Former members that the node has never seen may still be acting on the old settings.

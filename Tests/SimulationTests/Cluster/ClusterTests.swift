@@ -217,7 +217,7 @@ final class ClusterFixture: @unchecked Sendable {
         #expect(cluster.waitUntilConverged())
         let node = cluster.world.nodes[0]
         node.crash(.kill)
-        let flip = try #require(node.disk.flipBit(in: .durable, of: "view"))
+        let flip = try #require(node.disk.flipBit(in: .durable, ofFileNamed: "view"))
         #expect(flip.file == "view")
         node.start()
         guard case .down(.refused) = node.state else {

@@ -24,8 +24,8 @@ private final class TransportFixture: @unchecked Sendable {
             if request.tag != 9 { reply(Frame(request.tag, request.body.reversed())) }
         }
         func received(message: Frame, from peer: NodeID) { events.append("message \(message.tag) from \(peer.name)") }
-        func linkUp(_ peer: NodeID, version: UInt16) { events.append("up \(peer.name)") }
-        func linkDown(_ peer: NodeID, _ reason: LinkEnd) { events.append("down \(peer.name) \(reason)") }
+        func linkDidOpen(to peer: NodeID, protocolVersion: UInt16) { events.append("up \(peer.name)") }
+        func linkDidClose(to peer: NodeID, reason: LinkEnd) { events.append("down \(peer.name) \(reason)") }
         func peerProcessExited(_ peer: NodeID) { events.append("gone \(peer.name)") }
         func handlePeerEvent(_ event: PeerEvent) {}
     }
@@ -57,7 +57,7 @@ private final class TransportFixture: @unchecked Sendable {
                 address: VirtualNetwork.peerAddress(index), clusterName: "c", node: id(index, generation),
                 cluster: nil, seed: seed &+ UInt64(index)),
             on: VirtualStreamNetwork(on: index, process: process, network: network), scheduler: process)
-        network.handleProcessStart(process, on: index)
+        network.attachProcess(process, toNode: index)
         return Endpoint(process, transport)
     }
 
@@ -107,7 +107,7 @@ private final class TransportFixture: @unchecked Sendable {
 
     func kill(_ index: Int, isPowered: Bool = true) {
         endpoints[index].process.markDying()
-        network.handleProcessExit(on: index, isPowered: isPowered)
+        network.removeSocketsOfExitedProcess(onNode: index, isPowered: isPowered)
         timeline.runInProcess(endpoints[index].process, isOnLoop: true) { endpoints[index].transport.closeAllLinks() }
         endpoints[index].process.drainJobs()
         endpoints[index].process.markDead()

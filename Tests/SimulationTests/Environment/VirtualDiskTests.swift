@@ -20,7 +20,7 @@ import Testing
                 disk, .create("a", reserving: 0), .append("a", [1, 2, 3]), .sync("a"), .syncDirectory,
                 .append("a", [4, 5, 6]))
             disk.losePower()
-            let bytes = try #require(disk.contents("a"), "seed \(seed)")
+            let bytes = try #require(disk.contents(ofFileNamed: "a"), "seed \(seed)")
             #expect(bytes.starts(with: [1, 2, 3]) && bytes.count <= 6, "seed \(seed): \(bytes)")
         }
     }
@@ -33,7 +33,7 @@ import Testing
             try apply(disk, .create("a", reserving: 0), .syncDirectory)
             for number in UInt8(1)...4 { try disk.apply(.append("a", [number, number, number])) }
             disk.losePower()
-            let bytes = try #require(disk.contents("a"))
+            let bytes = try #require(disk.contents(ofFileNamed: "a"))
             lengths.insert(bytes.count)
             contents.insert(bytes)
             let whole: [UInt8] = [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]
@@ -51,10 +51,10 @@ import Testing
             try apply(
                 disk, .create("a", reserving: 0), .append("a", [1, 2, 3, 4]), .sync("a"), .syncDirectory,
                 .truncate("a", to: 2), .append("a", [9]))
-            #expect(disk.contents("a") == [1, 2, 9])
-            #expect(disk.durableBytes(of: "a") == 2)
+            #expect(disk.contents(ofFileNamed: "a") == [1, 2, 9])
+            #expect(disk.durableByteCount(ofFileNamed: "a") == 2)
             disk.losePower()
-            contents.insert(try #require(disk.contents("a")))
+            contents.insert(try #require(disk.contents(ofFileNamed: "a")))
         }
         #expect(contents.isSuperset(of: [[1, 2, 3, 4], [1, 2], [1, 2, 9]]))
         #expect(contents.isSubset(of: [[1, 2, 3, 4], [1, 2], [1, 2, 9], [1, 2, 0]]))
@@ -86,10 +86,10 @@ import Testing
         fixture.run(.seconds(1))
         var random = SeededGenerator(seed: 1)
         fixture.process.markDying()
-        volume.handleProcessExit(&random)
+        volume.interruptPendingOperations(using: &random)
         fixture.process.drainJobs()
         #expect(events.all == ["done"])
-        #expect(disk.contents("a") == [1, 2, 3])
+        #expect(disk.contents(ofFileNamed: "a") == [1, 2, 3])
     }
 
     @Test func killAppliesAPrefixOfPendingOperationsAndFailsAllCallers() throws {
@@ -111,12 +111,12 @@ import Testing
             #expect(events.all == [])
             var random = SeededGenerator(seed: seed)
             fixture.process.markDying()
-            volume.handleProcessExit(&random)
+            volume.interruptPendingOperations(using: &random)
             fixture.process.drainJobs()
             #expect(events.all == ["first", "second", "replace", "replace"])
-            seen.insert(disk.contents("a"))
+            seen.insert(disk.contents(ofFileNamed: "a"))
             // A file replacement is applied completely or not at all.
-            #expect(disk.contents("v") == nil || disk.contents("v") == [7], "seed \(seed)")
+            #expect(disk.contents(ofFileNamed: "v") == nil || disk.contents(ofFileNamed: "v") == [7], "seed \(seed)")
         }
         #expect(seen == [nil, [], [1], [1, 2], [1, 2, 3]])
     }
@@ -132,10 +132,10 @@ import Testing
             fixture.run(.microseconds(Int64(seed) * 10))
             var random = SeededGenerator(seed: seed)
             fixture.process.markDying()
-            volume.handleProcessExit(&random)
+            volume.interruptPendingOperations(using: &random)
             fixture.process.drainJobs()
             disk.losePower()
-            let bytes = try #require(disk.contents("v"))
+            let bytes = try #require(disk.contents(ofFileNamed: "v"))
             #expect([[1, 1], [2, 2, 2]].contains(bytes), "seed \(seed)")
             seen.insert(bytes)
         }
@@ -154,13 +154,15 @@ import Testing
                 if case .failure(let failure) = result { events.add("\(failure.index) \(failure.error.code)") }
             }
             for byte in UInt8(1)...4 {
-                volume.replace("v", with: [byte]) { _ in events.add("v\(byte): \(disk.contents("v") ?? [])") }
+                volume.replace("v", with: [byte]) { _ in
+                    events.add("v\(byte): \(disk.contents(ofFileNamed: "v") ?? [])")
+                }
             }
         }
         fixture.run(.seconds(1))
         #expect(events.all.filter { !$0.hasPrefix("v") } == ["created", "written", "0 \(ENOENT)"])
         #expect(events.all.filter { $0.hasPrefix("v") } == ["v1: [1]", "v2: [4]", "v3: [4]", "v4: [4]"])
-        #expect(disk.contents("a") == [1])
+        #expect(disk.contents(ofFileNamed: "a") == [1])
     }
 
     @Test func fullDiskRejectsUnreservedWrites() throws {
@@ -175,11 +177,11 @@ import Testing
         // Writes to reserved space succeed. A write that does not fit is applied partially.
         try disk.apply(.append("a", [UInt8](repeating: 1, count: 10)))
         #expect(throws: SystemError.self) { try disk.apply(.append("b", [3])) }
-        #expect(disk.contents("a")?.count == 60)
-        #expect(disk.contents("b")?.count == 40)
+        #expect(disk.contents(ofFileNamed: "a")?.count == 60)
+        #expect(disk.contents(ofFileNamed: "b")?.count == 40)
         disk.settings.capacity = 102
         #expect(throws: SystemError.self) { try disk.apply(.append("b", [3, 3, 3])) }
-        #expect(disk.contents("b")?.count == 42)
+        #expect(disk.contents(ofFileNamed: "b")?.count == 42)
     }
 
     @Test(arguments: 0..<5) func onlyTheSelectedOperationFails(_ nth: Int) {
@@ -187,7 +189,7 @@ import Testing
         let operations: [FileOperation] = [
             .create("a", reserving: 0), .append("a", [1]), .sync("a"), .append("a", [2]), .syncDirectory,
         ]
-        disk.failOperation(after: nth)
+        disk.scheduleFailure(afterOperationCount: nth)
         var failed: [Int] = []
         for (index, operation) in operations.enumerated() {
             do throws(SystemError) { try disk.apply(operation) } catch {
@@ -204,11 +206,11 @@ import Testing
         for seed in UInt64(1)...100 {
             let disk = makeDisk(seed)
             try apply(disk, .create("a", reserving: 0), .syncDirectory, .append("a", [1, 2]))
-            disk.failOperation(after: 0)
+            disk.scheduleFailure(afterOperationCount: 0)
             #expect(throws: SystemError.self) { try disk.apply(.sync("a")) }
             try disk.apply(.sync("a"))
             disk.losePower()
-            lengths.insert(disk.contents("a")?.count ?? -1)
+            lengths.insert(disk.contents(ofFileNamed: "a")?.count ?? -1)
         }
         #expect(lengths.contains(0))
     }
@@ -220,16 +222,16 @@ import Testing
         var offsets: [VirtualDisk.Part: Set<Int>] = [:]
         for part in VirtualDisk.Part.allCases {
             for _ in 0..<100 {
-                let before = try #require(disk.contents("a"))
+                let before = try #require(disk.contents(ofFileNamed: "a"))
                 let flip = try #require(disk.flipBit(in: part))
                 var expected = before
                 expected[flip.offset] ^= 1 << UInt8(flip.bit)
-                #expect(disk.contents("a") == expected)
+                #expect(disk.contents(ofFileNamed: "a") == expected)
                 offsets[part, default: []].insert(flip.offset)
             }
         }
         #expect(offsets == [.durable: [0, 1], .unsynced: [2, 3, 4]])
-        #expect(disk.flipBit(in: .durable, of: "b") == nil)
+        #expect(disk.flipBit(in: .durable, ofFileNamed: "b") == nil)
     }
 
     @Test func wipedDiskIsEmpty() throws {

@@ -257,7 +257,7 @@ private actor RecordingActor {
         clock.jumpWallClock(by: .seconds(-60))
         #expect(clock.now == before.0)
         #expect(clock.microsecondsSince1970 == before.1 - 60_000_000)
-        clock.setDrift(-5000)
+        clock.setDrift(partsPerMillion: -5000)
         #expect(clock.now == before.0)
         #expect(abs(Int64(clock.microsecondsSince1970) - Int64(before.1) + 60_000_000) <= 1)
         let later = clock.now

@@ -99,13 +99,21 @@ private final class RegistryFixture: @unchecked Sendable {
         fixture.run(.seconds(1))
         fixture.events.all = []
         let (one, two) = (ClusterID(high: 1, low: 1), ClusterID(high: 2, low: 2))
-        fixture.withRegistry(0) { $0.claimFounder(one, ttl: .seconds(10)) { fixture.record($0.map { $0.id == one }) } }
-        fixture.withRegistry(1) { $0.claimFounder(two, ttl: .seconds(10)) { fixture.record($0.map { $0.id == one }) } }
+        fixture.withRegistry(0) {
+            $0.proposeClusterID(one, ttl: .seconds(10)) { fixture.record($0.map { $0.id == one }) }
+        }
+        fixture.withRegistry(1) {
+            $0.proposeClusterID(two, ttl: .seconds(10)) { fixture.record($0.map { $0.id == one }) }
+        }
         fixture.run(.seconds(11))
-        fixture.withRegistry(1) { $0.claimFounder(two, ttl: .seconds(10)) { fixture.record($0.map { $0.id == two }) } }
-        fixture.withRegistry(1) { $0.confirmCluster(two) { fixture.record($0.map { $0 == two }) } }
+        fixture.withRegistry(1) {
+            $0.proposeClusterID(two, ttl: .seconds(10)) { fixture.record($0.map { $0.id == two }) }
+        }
+        fixture.withRegistry(1) { $0.confirmClusterID(two) { fixture.record($0.map { $0 == two }) } }
         fixture.run(.seconds(11))
-        fixture.withRegistry(0) { $0.claimFounder(one, ttl: .seconds(10)) { fixture.record($0.map { $0.id == two }) } }
+        fixture.withRegistry(0) {
+            $0.proposeClusterID(one, ttl: .seconds(10)) { fixture.record($0.map { $0.id == two }) }
+        }
         fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0.map { $0 == two }) } }
         // Once a cluster is confirmed, registrations of other clusters are omitted.
         let (ours, foreign) = (fixture.member("a", cluster: two), fixture.member("b", cluster: one))
@@ -120,11 +128,11 @@ private final class RegistryFixture: @unchecked Sendable {
         fixture.run(.seconds(1))
         fixture.events.all = []
         let (a, b) = (fixture.name("a"), fixture.name("b"))
-        fixture.withRegistry(0) { $0.claimView(7, by: a, ttl: .seconds(60)) { fixture.record($0) } }
-        fixture.withRegistry(1) { $0.claimView(7, by: b, ttl: .seconds(60)) { fixture.record($0) } }
-        fixture.withRegistry(1) { $0.claimView(8, by: b, ttl: .seconds(60)) { fixture.record($0) } }
+        fixture.withRegistry(0) { $0.claimTiebreak(viewNumber: 7, by: a, ttl: .seconds(60)) { fixture.record($0) } }
+        fixture.withRegistry(1) { $0.claimTiebreak(viewNumber: 7, by: b, ttl: .seconds(60)) { fixture.record($0) } }
+        fixture.withRegistry(1) { $0.claimTiebreak(viewNumber: 8, by: b, ttl: .seconds(60)) { fixture.record($0) } }
         fixture.run(.seconds(60))
-        fixture.withRegistry(1) { $0.claimView(7, by: b, ttl: .seconds(60)) { fixture.record($0) } }
+        fixture.withRegistry(1) { $0.claimTiebreak(viewNumber: 7, by: b, ttl: .seconds(60)) { fixture.record($0) } }
         #expect(fixture.events.all == ["a", "a", "b", "b"])
     }
 
@@ -150,7 +158,7 @@ private final class RegistryFixture: @unchecked Sendable {
             let fixture = RegistryFixture(1)
             fixture.run(.seconds(1))
             let id = ClusterID(high: 1, low: 1)
-            fixture.withRegistry(0) { $0.confirmCluster(id) { _ in } }
+            fixture.withRegistry(0) { $0.confirmClusterID(id) { _ in } }
             fixture.events.all = []
             fixture.redis.stop()
             fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0.map { $0 == id }) } }

@@ -60,7 +60,7 @@ struct LedgerHistoryTests {
             accepted, changed, try leased(token(1)), failed(token(1)), retried(2), changed, try leased(second),
             try completed(second),
         ]
-        let violation = history.appendCommittedEntries(served(events), at: 0)
+        let violation = history.appendCommittedEntries(of: served(events), onNode: 0)
         #expect(violation == nil)
         #expect(history.tasks[task]?.end?.token == second)
         #expect(history.tasks[task]?.earlierEnds == [1: token(1)])
@@ -75,7 +75,7 @@ struct LedgerHistoryTests {
             try completed(token(2)), .evicted(task),
         ]
         for count in 1...events.count {
-            let violation = history.appendCommittedEntries(served(Array(events.prefix(count))), at: 0)
+            let violation = history.appendCommittedEntries(of: served(Array(events.prefix(count))), onNode: 0)
             #expect(violation == nil)
         }
         #expect(history.entryCount == events.count)
@@ -140,9 +140,9 @@ struct LedgerHistoryTests {
         ]
         for (invariant, events) in cases {
             var history = LedgerHistory(id: ledger)
-            let before = history.appendCommittedEntries(served(Array(events.dropLast())), at: 0)
+            let before = history.appendCommittedEntries(of: served(Array(events.dropLast())), onNode: 0)
             #expect(before == nil, "\(invariant) too early: \(events)")
-            let violation = history.appendCommittedEntries(served(events), at: 0)
+            let violation = history.appendCommittedEntries(of: served(events), onNode: 0)
             #expect(violation?.0 == invariant, "\(events)")
         }
     }
@@ -150,31 +150,32 @@ struct LedgerHistoryTests {
     @Test
     func conflictingEntryAtCommittedPositionIsDetected() throws {
         var history = LedgerHistory(id: ledger)
-        let first = history.appendCommittedEntries(served([accepted, try leased(token(1))]), at: 0)
+        let first = history.appendCommittedEntries(of: served([accepted, try leased(token(1))]), onNode: 0)
         #expect(first == nil)
         let second = history.appendCommittedEntries(
-            served(
+            of: served(
                 [accepted, try leased(token(1, term: 2)), .cancelRequested(task, at: Timestamp(milliseconds: 0))],
-                terms: [1, 2, 2]), at: 1)
+                terms: [1, 2, 2]), onNode: 1)
         #expect(second?.0 == .conflictingCommits)
     }
 
     @Test
     func twoPrimariesInOneTermAreDetected() throws {
         var history = LedgerHistory(id: ledger)
-        let first = history.appendCommittedEntries(served([accepted]), at: 0)
+        let first = history.appendCommittedEntries(of: served([accepted]), onNode: 0)
         #expect(first == nil)
         let second = history.appendCommittedEntries(
-            served([accepted, .cancelRequested(task, at: Timestamp(milliseconds: 0))]), at: 1)
+            of: served([accepted, .cancelRequested(task, at: Timestamp(milliseconds: 0))]), onNode: 1)
         #expect(second?.0 == .twoPrimaries)
     }
 
     @Test
     func primaryWithLowerCommitIndexIsValid() throws {
         var history = LedgerHistory(id: ledger)
-        let first = history.appendCommittedEntries(served([accepted, try leased(token(1))]), at: 0)
+        let first = history.appendCommittedEntries(of: served([accepted, try leased(token(1))]), onNode: 0)
         #expect(first == nil)
-        let second = history.appendCommittedEntries(served([accepted, try leased(token(1))], committed: 1), at: 1)
+        let second = history.appendCommittedEntries(
+            of: served([accepted, try leased(token(1))], committed: 1), onNode: 1)
         #expect(second == nil)
     }
 
@@ -182,7 +183,7 @@ struct LedgerHistoryTests {
     func replicaIsCheckedForAllCommittedEntries() throws {
         var history = LedgerHistory(id: ledger)
         let whole = served([accepted, try leased(token(1)), try completed(token(1))], committed: 2)
-        _ = history.appendCommittedEntries(whole, at: 0)
+        _ = history.appendCommittedEntries(of: whole, onNode: 0)
         #expect(history.isContained(in: whole.copy) == true)
         #expect(history.isContained(in: served([accepted]).copy) == false)
         #expect(history.isContained(in: served([accepted, try leased(token(1))], terms: [1, 2]).copy) == false)

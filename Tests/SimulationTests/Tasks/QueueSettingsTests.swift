@@ -36,7 +36,7 @@ import Testing
     }
 
     private static func isPaused(_ cluster: ClusterFixture, at node: Int, _ queue: String) -> Bool? {
-        call(cluster, at: node) { await $0.settings.currentSettings()?.queue(queue).isPaused } ?? nil
+        call(cluster, at: node) { await $0.settings.currentSettings()?.queueSettings(named: queue).isPaused } ?? nil
     }
 
     @discardableResult

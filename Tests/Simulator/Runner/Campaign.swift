@@ -4,8 +4,8 @@ import Synchronization
 
 /// Runs the simulations for many seeds, and prints the failures and a summary.
 struct Campaign {
-    /// One seed in this many runs a second time, in a process with a different set iteration order, and must produce
-    /// the same trace.
+    /// Every seed that is a multiple of this number runs twice, to check determinism. The second run uses a process
+    /// with a different set iteration order, and must produce the same trace.
     static let repeatInterval: UInt64 = 50
     static let shrinkingRuns = 400
 
@@ -22,7 +22,7 @@ struct Campaign {
     }
 
     /// Runs the seeds until `maxFailures` runs have failed, and returns whether all runs passed.
-    mutating func run(_ seeds: [UInt64]) -> Bool {
+    mutating func run(seeds: [UInt64]) -> Bool {
         let state = Mutex(State())
         let progress = ProgressLine(total: seeds.count)
         let settings = settings
@@ -31,7 +31,7 @@ struct Campaign {
         let pool = pool
         let began = Date()
         pool.runAll(
-            next: {
+            nextRequest: {
                 state.withLock { state in
                     guard state.next < seeds.count, state.failures.count < maxFailures else { return nil }
                     defer { state.next += 1 }
@@ -40,17 +40,17 @@ struct Campaign {
                     return request
                 }
             },
-            done: { request, report in
+            onReport: { request, report in
                 var report = report
                 let isRepeated = request.seed % Self.repeatInterval == 0 && report.failure == nil
-                if isRepeated { Self.checkReproducible(request, &report, pool) }
+                if isRepeated { Self.rerunAndCompareTraces(request, report: &report, pool: pool) }
                 state.withLock { state in
                     state.summary.add(report, isRepeated: isRepeated)
                     if let failure = report.failure {
                         state.failures.append((request, report))
                         progress.printIfNotTerminal("seed \(request.seed) fails: \(failure.property)")
                     }
-                    progress.show(state.summary.runs, failures: state.failures.count)
+                    progress.show(finishedCount: state.summary.runs, failureCount: state.failures.count)
                 }
             })
         progress.clear()
@@ -60,8 +60,8 @@ struct Campaign {
         return failures.isEmpty
     }
 
-    private static func checkReproducible(
-        _ request: SimulationRequest, _ report: inout SimulationReport, _ pool: RunnerPool
+    private static func rerunAndCompareTraces(
+        _ request: SimulationRequest, report: inout SimulationReport, pool: RunnerPool
     ) {
         let secondReport = pool.run(request, isHashingFixed: false)
         guard secondReport.traceHash != report.traceHash || secondReport.failure != nil else { return }
@@ -93,7 +93,7 @@ struct Campaign {
                 note = "cannot minimize the run: \(error)"
             }
         }
-        print(ReportFormatter.failureReport(report, request, original: original))
+        print(ReportFormatter.formatFailure(report, request: request, originalRequest: original))
         if !note.isEmpty { print(note) }
     }
 }
@@ -107,7 +107,7 @@ final class ProgressLine: Sendable {
 
     init(total: Int) { self.total = total }
 
-    func show(_ done: Int, failures: Int) {
+    func show(finishedCount done: Int, failureCount: Int) {
         guard isShown else { return }
         last.withLock { last in
             let now = Date()
@@ -116,13 +116,13 @@ final class ProgressLine: Sendable {
             let rate = Double(done) / max(0.001, now.timeIntervalSince(began))
             let remainingSeconds = Int(Double(total - done) / max(rate, 0.001))
             let line =
-                "\(done) of \(total) seeds, \(ReportFormatter.formatNumber(rate)) per second, \(remainingSeconds)s remaining, \(failures) failing"
+                "\(done) of \(total) seeds, \(ReportFormatter.formatNumber(rate)) per second, \(remainingSeconds)s remaining, \(failureCount) failing"
             FileHandle.standardOutput.write(Data("\r\(line)\u{1B}[K".utf8))
         }
     }
 
-    /// Prints a line immediately if the output is a log, where the full report appears only at the end of a long
-    /// campaign.
+    /// Prints a line immediately if standard output is not a terminal. Without this line, a log file would show nothing
+    /// until the campaign ends.
     func printIfNotTerminal(_ line: String) { if !isShown { ReportFormatter.printAndFlush(line) } }
 
     func clear() { if isShown { FileHandle.standardOutput.write(Data("\r\u{1B}[K".utf8)) } }

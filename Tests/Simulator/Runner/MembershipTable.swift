@@ -17,19 +17,22 @@ struct MembershipTable {
         Swift.print(
             "members  kill detected by all: median, worst partition detected: median, worst  per member and second")
         for size in [10, 100, 1000] {
-            let kills = measureCrashes(size, .killed)
-            let cables = measureCrashes(size, .unplugged)
-            let quiet = measureIdleTraffic(size)
+            let kills = measureCrashDetection(clusterSize: size, kind: .killed)
+            let cables = measureCrashDetection(clusterSize: size, kind: .unplugged)
+            let quiet = measureIdleTraffic(clusterSize: size)
             let seconds = quiet.nodeHours * 3600
             Swift.print(
-                ReportFormatter.pad("\(size)", 9) + ReportFormatter.pad(formatDetectionTimes(kills), 36)
-                    + ReportFormatter.pad(formatDetectionTimes(cables), 35)
+                ReportFormatter.pad("\(size)", toWidth: 9)
+                    + ReportFormatter.pad(formatDetectionTimes(kills), toWidth: 36)
+                    + ReportFormatter.pad(formatDetectionTimes(cables), toWidth: 35)
                     + "\(ReportFormatter.formatNumber(Double(quiet.datagrams) / seconds)) datagrams, "
                     + "\(ReportFormatter.formatNumber(Double(quiet.datagramBytes) / seconds)) bytes")
         }
     }
 
-    private func measureCrashes(_ size: Int, _ kind: MembershipExperiment.Crash) -> MembershipExperiment.Report {
+    private func measureCrashDetection(clusterSize size: Int, kind: MembershipExperiment.Crash)
+        -> MembershipExperiment.Report
+    {
         var parameters = MembershipExperiment.Parameters()
         parameters.members = size...size
         parameters.settings.members = max(size, parameters.settings.members)
@@ -38,7 +41,7 @@ struct MembershipTable {
         return MembershipExperiment.run(parameters, seed: 1)
     }
 
-    private func measureIdleTraffic(_ size: Int) -> MembershipExperiment.Report {
+    private func measureIdleTraffic(clusterSize size: Int) -> MembershipExperiment.Report {
         var parameters = MembershipExperiment.Parameters()
         parameters.members = size...size
         parameters.settings.members = max(size, parameters.settings.members)

@@ -116,7 +116,7 @@ struct MutationRun {
     }
 
     /// Searches for each bug, prints the results, and returns whether all bugs were found.
-    func run(_ bugs: [String]) -> Bool {
+    func detectsAllBugs(_ bugs: [String]) -> Bool {
         var survivors: [String] = []
         for bug in bugs {
             let began = Date()
@@ -124,11 +124,12 @@ struct MutationRun {
             let seconds = ReportFormatter.formatNumber(Date().timeIntervalSince(began))
             if let found, let failure = found.failure {
                 ReportFormatter.printAndFlush(
-                    "\(ReportFormatter.pad(bug, 28)) found after \(ReportFormatter.pad("\(runs)", 4)) runs, \(seconds) s: seed \(found.seed), "
+                    "\(ReportFormatter.pad(bug, toWidth: 28)) found after \(ReportFormatter.pad("\(runs)", toWidth: 4)) runs, \(seconds) s: seed \(found.seed), "
                         + "\(failure.property): \(failure.detail.prefix(160))")
             } else {
                 survivors.append(bug)
-                ReportFormatter.printAndFlush("\(ReportFormatter.pad(bug, 28)) SURVIVES \(runs) runs, \(seconds) s")
+                ReportFormatter.printAndFlush(
+                    "\(ReportFormatter.pad(bug, toWidth: 28)) SURVIVES \(runs) runs, \(seconds) s")
             }
         }
         print(
@@ -150,7 +151,7 @@ struct MutationRun {
         let seeds = seeds
         let from = from
         pool.runAll(
-            next: {
+            nextRequest: {
                 state.withLock { state in
                     guard state.next < seeds, state.found == nil else { return nil }
                     defer { state.next += 1 }
@@ -159,7 +160,7 @@ struct MutationRun {
                     return request
                 }
             },
-            done: { request, report in
+            onReport: { request, report in
                 // A run that also fails without the bug does not count.
                 let isFound = report.failure != nil && !failsWithoutBug(request)
                 state.withLock { state in

@@ -10,13 +10,14 @@ enum ReportFormatter {
                 option.values.count == 1 ? option.formatValue(value) : "\(option.formatValue(value)) (\(weight))"
             }
             lines.append(
-                pad(option.name, 20) + " " + pad(values.joined(separator: " "), 39) + " " + option.meaning)
+                pad(option.name, toWidth: 20) + " " + pad(values.joined(separator: " "), toWidth: 39) + " "
+                    + option.meaning)
         }
         return lines.joined(separator: "\n")
     }
 
-    static func failureReport(
-        _ report: SimulationReport, _ request: SimulationRequest, original: SimulationRequest
+    static func formatFailure(
+        _ report: SimulationReport, request: SimulationRequest, originalRequest: SimulationRequest
     ) -> String {
         guard let failure = report.failure else { return "" }
         var lines = [
@@ -31,9 +32,9 @@ enum ReportFormatter {
         let bug = request.bug.map { " (with the planted bug \($0))" } ?? ""
         lines.append(
             "reproduce\(bug): scripts/simulate --seed \(request.seed) \(request.settings.joined(separator: " "))")
-        if request.settings != original.settings {
+        if request.settings != originalRequest.settings {
             lines.append(
-                "before minimizing: scripts/simulate --seed \(original.seed) \(original.settings.joined(separator: " "))"
+                "before minimizing: scripts/simulate --seed \(originalRequest.seed) \(originalRequest.settings.joined(separator: " "))"
             )
         }
         return lines.joined(separator: "\n") + "\n"
@@ -47,7 +48,7 @@ enum ReportFormatter {
 
     /// Formats the counts as lines of three columns, sorted by name.
     static func formatCountColumns(_ counts: [String: Int]) -> [String] {
-        let cells = counts.sorted { $0.key < $1.key }.map { pad("\($0.key) \($0.value)", 32) }
+        let cells = counts.sorted { $0.key < $1.key }.map { pad("\($0.key) \($0.value)", toWidth: 32) }
         return stride(from: 0, to: cells.count, by: 3).map { "  " + cells[$0..<min($0 + 3, cells.count)].joined() }
     }
 
@@ -63,7 +64,7 @@ enum ReportFormatter {
         return ([String(remainder)] + groups.reversed()).joined(separator: ",")
     }
 
-    static func pad(_ text: String, _ width: Int) -> String {
+    static func pad(_ text: String, toWidth width: Int) -> String {
         text + String(repeating: " ", count: max(0, width - text.count))
     }
 }

@@ -12,7 +12,7 @@ enum RunnerChild {
             let request = try decoder.decode(SimulationRequest.self, from: Data(line.utf8))
             let began = Date()
             var report = try request.run { report in
-                try? write(report)  // Dropped: the pool then reports the exit as a trap.
+                try? write(report)  // Dropped: after a write error, the pool reports a crash.
                 _exit(1)
             }
             report.elapsed = Date().timeIntervalSince(began)

@@ -19,18 +19,18 @@ final class RunnerPool: Sendable {
 
     init(jobs: Int) { self.jobs = jobs }
 
-    /// Runs the requests that `next` returns, `jobs` at a time, until `next` returns nil. Both closures are called from
-    /// several threads.
+    /// Runs the requests that `nextRequest` returns, `jobs` at a time, until it returns nil. Passes each result to
+    /// `onReport`. Both closures are called from several threads.
     func runAll(
-        next: @escaping @Sendable () -> SimulationRequest?,
-        done: @escaping @Sendable (SimulationRequest, SimulationReport) -> Void
+        nextRequest: @escaping @Sendable () -> SimulationRequest?,
+        onReport: @escaping @Sendable (SimulationRequest, SimulationReport) -> Void
     ) {
         let group = DispatchGroup()
         for _ in 0..<jobs {
             group.enter()
             Thread.detachNewThread { [self] in
                 let runner = makeRunner(isHashingFixed: true)
-                while let request = next() { done(request, runner.run(request)) }
+                while let request = nextRequest() { onReport(request, runner.run(request)) }
                 runner.shutDown()
                 group.leave()
             }
@@ -92,11 +92,11 @@ final class RunnerProcess: Sendable {
                     if report.failure?.property == Invariant.assertionFailed.rawValue { Self.terminateProcess(&state) }
                     return report
                 }
-                return reportLostProcess(&state, request, .trapped)
+                return makeLostProcessReport(&state, request: request, invariant: .trapped)
             } catch is Timeout {
-                return reportLostProcess(&state, request, .hung)
+                return makeLostProcessReport(&state, request: request, invariant: .hung)
             } catch {
-                return reportLostProcess(&state, request, .trapped, "\(error)")
+                return makeLostProcessReport(&state, request: request, invariant: .trapped, reason: "\(error)")
             }
         }
     }
@@ -128,7 +128,7 @@ final class RunnerProcess: Sendable {
 
     private static func terminateProcess(_ state: inout State) {
         // The child exits when its input ends.
-        try? state.input?.close()  // Dropped: the process is killed next.
+        try? state.input?.close()  // Dropped: a close error is safe, as the process is killed next.
         if let process = state.process {
             if process.isRunning { kill(process.processIdentifier, SIGKILL) }
             process.waitUntilExit()
@@ -136,10 +136,10 @@ final class RunnerProcess: Sendable {
         state = State()
     }
 
-    private func reportLostProcess(
-        _ state: inout State, _ request: SimulationRequest, _ property: Invariant, _ why: String = ""
+    private func makeLostProcessReport(
+        _ state: inout State, request: SimulationRequest, invariant property: Invariant, reason: String = ""
     ) -> SimulationReport {
-        var detail = why
+        var detail = reason
         if let process = state.process {
             if property == .hung { kill(process.processIdentifier, SIGKILL) }
             process.waitUntilExit()
@@ -151,7 +151,7 @@ final class RunnerProcess: Sendable {
         var report = SimulationReport(seed: request.seed)
         report.failure = SimulationReport.Failure(
             property: property.rawValue, meaning: property.meaning, detail: detail, seconds: 0)
-        if let settings = try? PlanSettings(request.settings) {  // Dropped: the report omits the plan.
+        if let settings = try? PlanSettings(request.settings) {  // Dropped: a parse error only omits the plan.
             report.plan =
                 SimulationPlan(seed: request.seed, forced: settings.forced, filter: settings.filter).description
         }

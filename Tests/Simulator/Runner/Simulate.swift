@@ -124,7 +124,7 @@ struct Simulate: ParsableCommand {
         throw ExitCode(1)
     }
 
-    private func runModel() throws {
+    private func runModelTests() throws {
         let all = seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 }
         if mutants { return try findBugs(withModelSeeds: all) }
         var failures = 0
@@ -147,16 +147,17 @@ struct Simulate: ParsableCommand {
         if worker { return try RunnerChild.serveRequests() }
         if options { return print(ReportFormatter.optionsTable) }
         if membership { return MembershipTable().print() }
-        if model { return try runModel() }
+        if model { return try runModelTests() }
         let pool = RunnerPool(jobs: jobs ?? ProcessInfo.processInfo.activeProcessorCount)
         defer { pool.shutDown() }
         let succeeded: Bool
         if mutants {
-            succeeded = MutationRun(pool: pool, settings: settings, seeds: seeds, from: from).run(selectedBugs)
+            succeeded = MutationRun(pool: pool, settings: settings, seeds: seeds, from: from).detectsAllBugs(
+                selectedBugs)
         } else {
             var campaign = Campaign(
                 pool: pool, settings: settings, isShrinking: !noShrink, maxFailures: maxFailures, isTraced: trace)
-            succeeded = campaign.run(seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 })
+            succeeded = campaign.run(seeds: seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 })
         }
         if !succeeded { throw ExitCode(1) }
     }

@@ -9,8 +9,8 @@ struct Summary: Sendable {
     private var nodeSeconds = 0.0
     private var seconds = 0.0
     private var events: UInt64 = 0
-    /// The XOR of all trace hashes, which is independent of the order of the runs. A change that does not affect node
-    /// behavior keeps this value.
+    /// The XOR of the trace hashes of all runs, which does not depend on their order. The value stays the same after a
+    /// code change that does not affect node behavior.
     private var traces: UInt64 = 0
     private var elapsed = 0.0
     private var faults: [String: Int] = [:]

@@ -11,7 +11,7 @@ import Testing
             let id = TaskID(high: task, low: 0)
             outcomes =
                 BackupOutcomes.addingOutcome(
-                    id, isSuccess: isSuccess, at: Timestamp(milliseconds: time), after: outcomes)
+                    ofTask: id, isSuccess: isSuccess, endedAt: Timestamp(milliseconds: time), to: outcomes)
                 ?? outcomes
         }
         for _ in 0..<2 {

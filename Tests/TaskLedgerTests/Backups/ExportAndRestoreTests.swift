@@ -14,7 +14,7 @@ import Testing
     }
 
     @discardableResult private func restore(_ entries: [BackupEntry], into harness: OwnerHarness) -> RestoreDecision {
-        harness.owner.restore(entries, into: Sample.ledger, request: 99, at: harness.now, timestamp: Sample.timestamp)
+        harness.owner.restore(entries, into: Sample.ledger, requestID: 99, at: harness.now, timestamp: Sample.timestamp)
     }
 
     private func exportedParts(of harness: OwnerHarness, newest: TaskID = maximumTaskID) throws -> [[BackupEntry]] {
@@ -23,7 +23,8 @@ import Testing
         while let after = position {
             let request = ExportRequest(
                 ledger: Sample.ledger, view: 2, after: after, upTo: .afterTask(newest), newest: newest)
-            let exported = harness.owner.export(request, request: 98, at: harness.now, timestamp: Sample.timestamp)
+            let exported = harness.owner.exportBackupPart(
+                request, requestID: 98, at: harness.now, timestamp: Sample.timestamp)
             parts.append(try #require(exported).entries)
             position = exported?.stoppedAt
         }
@@ -55,7 +56,7 @@ import Testing
 
     private func advanceWorkflows(_ harness: OwnerHarness) {
         harness.commitPendingEntries()
-        harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microseconds: 1)
+        harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microsecondsSince1970: 1)
     }
 
     @Test(arguments: [1997, 1998, 1999, 4500] as [UInt64])

@@ -88,7 +88,7 @@ import Testing
         #expect(primary.state.taskIDs(withOrderingKey: "o") == [1, 2, 3].map { Sample.task($0) })
         #expect(copy.state.taskIDs(withOrderingKey: "o") == primary.state.taskIDs(withOrderingKey: "o"))
         for number in 1...3 as ClosedRange<UInt64> {
-            copy.repairLaneOrder(of: Sample.task(number))
+            copy.repairOrderingKeyBlocking(of: Sample.task(number))
             #expect(copy.state[Sample.task(number)]?.status == primary.state[Sample.task(number)]?.status)
         }
     }

@@ -17,7 +17,7 @@ import Testing
 
     private func performMaintenance(_ harness: OwnerHarness) {
         harness.owner.performMaintenance(
-            candidates: [], copies: 1, at: harness.now, isLinked: { _ in true }, into: &harness.effects)
+            replicaCandidates: [], targetCopyCount: 1, at: harness.now, isLinked: { _ in true }, into: &harness.effects)
     }
 
     private func reportsShardsShipped(_ harness: OwnerHarness) -> Bool {
@@ -38,10 +38,10 @@ import Testing
         let shipment = try #require(takeShipments(harness).first)
         #expect(shipment.bindings.map(\.task) == [Sample.task(1)] && shipment.to == LedgerID(2) && shipment.view == 3)
         #expect(!reportsShardsShipped(harness), "not before the keys are bound")
-        harness.owner.handleShipmentResult(shipment, isBound: false, into: &harness.effects)
+        harness.owner.finishKeyShipment(shipment, wasStored: false, into: &harness.effects)
         let again = try #require(takeShipments(harness).first)
         #expect(again == shipment)
-        harness.owner.handleShipmentResult(again, isBound: true, into: &harness.effects)
+        harness.owner.finishKeyShipment(again, wasStored: true, into: &harness.effects)
         #expect(reportsShardsShipped(harness))
         #expect(reportsShardsShipped(harness), "a voter may have missed it")
 
@@ -49,7 +49,7 @@ import Testing
         let other = OwnerHarness()
         other.install(view: 3)
         let toMine = KeyShipment(from: LedgerID(9), view: 3, to: Sample.ledger, bindings: shipment.bindings)
-        let isTaken = other.owner.receive(toMine, request: 5)
+        let isTaken = other.owner.receive(toMine, requestID: 5)
         #expect(isTaken)
         #expect(throws: KeyedRejection.notHome) {
             try other.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(2))
@@ -78,7 +78,7 @@ import Testing
             try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(2)) == [
                 .repeated(Sample.task(1))
             ])
-        harness.owner.handleShipmentResult(shipment, isBound: true, into: &harness.effects)
+        harness.owner.finishKeyShipment(shipment, wasStored: true, into: &harness.effects)
         #expect(!reportsShardsShipped(harness))
     }
 
@@ -127,7 +127,7 @@ import Testing
         for _ in 0..<10 {
             var effects: [ReplicationEffect] = []
             var parts = Int.max
-            source.replicateNewEntries(isLinked: { _ in true }, parts: &parts, into: &effects)
+            source.replicateNewEntries(isConnected: { _ in true }, copyChunkBudget: &parts, into: &effects)
             for effect in effects {
                 let reply: ReplicaReply
                 let epochOfReply: UInt32
@@ -139,7 +139,7 @@ import Testing
                 default: continue
                 }
                 var more: [ReplicationEffect] = []
-                _ = source.handle(reply, from: Sample.name("b"), epoch: epochOfReply, at: .zero, into: &more)
+                _ = source.handleReply(reply, from: Sample.name("b"), epoch: epochOfReply, at: .zero, into: &more)
             }
         }
         #expect(replica.copy.state.keys[binding.name] == binding)
@@ -151,7 +151,7 @@ import Testing
         var writer = SnapshotWriter()
         stored.handleSnapshotStart()
         while let records = writer.nextRecords(
-            ledgers: [Sample.ledger], within: Bound(bytes: 64), copy: { _ in replica.copy })
+            ledgers: [Sample.ledger], within: Bound(bytes: 64), replicaOfLedger: { _ in replica.copy })
         {
             for record in records { try stored.apply(record) }
         }

@@ -26,7 +26,7 @@ import Testing
             names = (0..<count).map { Sample.name("n\($0 + 100)") }
             owners = Array(repeating: ReadyQueue(), count: count)
             books = [OfferBook(at: names[0]), OfferBook(at: names[1])]
-            for index in books.indices { books[index].setOwners(Set(names), shares: [:]) }
+            for index in books.indices { books[index].setOwners(Set(names), queueWeights: [:]) }
             random = SeededGenerator(seed: seed)
         }
 
@@ -55,7 +55,9 @@ import Testing
 
         /// Requests one task for a worker on the node that has the given offer book.
         mutating func requestTask(_ book: Int) {
-            let polls = books[book].ownersToPoll(for: 1, at: time, expectsNotices: false) { _ in .milliseconds(50) }
+            let polls = books[book].startPollingOwners(wantedTaskCount: 1, at: time, expectsNewTaskNotices: false) {
+                _ in .milliseconds(50)
+            }
             for name in polls.polled {
                 guard let owner = names.firstIndex(of: name) else { continue }
                 messages.append(
@@ -67,15 +69,15 @@ import Testing
                                 (
                                     model.now + Self.normalLatency,
                                     {
-                                        $0.books[book].handlePollResult(
-                                            offers, hasResponded: true, from: name, at: $0.time)
+                                        $0.books[book].applyPollResult(
+                                            offers, hasResponded: true, fromOwner: name, at: $0.time)
                                     }
                                 ))
                         }
                     ))
             }
             guard polls.awaited.isEmpty else { return }
-            for selection in books[book].selectTasks(1, at: time) { sendLeaseRequest(selection, book) }
+            for selection in books[book].selectTasks(count: 1, at: time) { sendLeaseRequest(selection, book) }
         }
 
         private mutating func sendLeaseRequest(_ selection: OfferBook.Selection, _ book: Int) {
@@ -92,8 +94,9 @@ import Testing
                             (
                                 model.now + Self.normalLatency,
                                 {
-                                    $0.books[book].handleLeaseResponse(
-                                        selection, leasedCount: item == nil ? 0 : 1, offers, at: $0.time)
+                                    $0.books[book].applyLeaseResponse(
+                                        for: selection, leasedCount: item == nil ? 0 : 1, newOffers: offers, at: $0.time
+                                    )
                                 }
                             ))
                     }
@@ -101,16 +104,16 @@ import Testing
         }
 
         private mutating func takeSelectedTask(_ selection: OfferBook.Selection, _ owner: Int) -> ReadyQueue.Item? {
-            let choice = owners[owner].makeFilter(of: ["t"])
+            let choice = owners[owner].makeFilter(ofTypes: ["t"])
             if let item = owners[owner].peekItems(limit: 64).first(where: { selection.preferredTasks.contains($0.id) }),
-                owners[owner].takeOutOfOrder(item, for: choice)
+                owners[owner].tryRemoveOutOfOrder(item, for: choice)
             {
                 return item
             }
             guard let next = owners[owner].head,
                 selection.sortKeyLimit.map({ owners[owner].sortKey(of: next) <= $0 + Limits.offerAge * 2 }) ?? true
             else { return nil }
-            return owners[owner].popHead()
+            return owners[owner].popNextItem()
         }
 
         /// Records a violation if `item` overtook a better task that has been ready for longer than the refresh

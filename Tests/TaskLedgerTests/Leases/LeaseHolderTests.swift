@@ -21,7 +21,7 @@ import Testing
         holder.stopAttempt(assignment.attempt, timestamp: Sample.timestamp, into: &effects)
     }
     mutating func finishAttempt(_ assignment: Assignment, _ outcome: AttemptOutcome = .completed([])) {
-        holder.handleAttemptEnd(assignment.attempt, outcome, timestamp: Sample.timestamp, into: &effects)
+        holder.finishAttempt(assignment.attempt, outcome: outcome, timestamp: Sample.timestamp, into: &effects)
     }
 
     @Test mutating func slotsAreFilledInOrderAndOutcomesKeptUntilSettled() {
@@ -46,13 +46,13 @@ import Testing
 
     @Test mutating func attemptReportedAsMissingIsNotRunIfItArrivesLate() {
         let (a, later) = (Self.makeAssignment(1, 2), Self.makeAssignment(1, 3))
-        let verification = holder.verifyHeldAttempts([a.attempt])
+        let verification = holder.confirmHeldAndRejectMissing([a.attempt])
         #expect(verification.missing == [a.attempt])
         receiveAssignments([a, Self.makeAssignment(1, 1)])
         #expect(effects.isEmpty)
         receiveAssignments([later])
         #expect(effects == [.run(later)])
-        let second = holder.verifyHeldAttempts([later.attempt])
+        let second = holder.confirmHeldAndRejectMissing([later.attempt])
         #expect(second.held == [later.attempt])
     }
 
@@ -120,8 +120,8 @@ import Testing
     @Test mutating func abandonedAttemptKeepsItsSlotAndIsReportedOnce() {
         let a = Self.makeAssignment(1)
         receiveAssignments([a])
-        holder.abandonAttempt(a.attempt, .failed(Sample.failure), into: &effects)
-        holder.abandonAttempt(a.attempt, .stopped, into: &effects)
+        holder.abandonAttempt(a.attempt, reporting: .failed(Sample.failure), into: &effects)
+        holder.abandonAttempt(a.attempt, reporting: .stopped, into: &effects)
         #expect(holder.freeSlots == 1)
         finishAttempt(a)
         #expect(holder.freeSlots == 2)
@@ -130,7 +130,7 @@ import Testing
 
     @Test mutating func oldestRejectedTokenIsEvictedAtTheLimit() {
         for number in 0...UInt64(Limits.rejectedTokens) {
-            _ = holder.verifyHeldAttempts([Self.makeAssignment(number).attempt])
+            _ = holder.confirmHeldAndRejectMissing([Self.makeAssignment(number).attempt])
         }
         receiveAssignments([Self.makeAssignment(0), Self.makeAssignment(1)])
         #expect(effects == [.run(Self.makeAssignment(0))], "only the oldest block is evicted")

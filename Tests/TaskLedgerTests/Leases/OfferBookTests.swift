@@ -18,10 +18,12 @@ import Testing
 
     private static func makeBook(_ offers: [NodeName: Offers], at now: Int64 = 10_000) -> OfferBook {
         var book = OfferBook(at: me)
-        book.setOwners(Set([me] + others), shares: [:])
-        _ = book.ownersToPoll(for: 1, at: Sample.instant(now), expectsNotices: false) { _ in .milliseconds(50) }
+        book.setOwners(Set([me] + others), queueWeights: [:])
+        _ = book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(now), expectsNewTaskNotices: false) { _ in
+            .milliseconds(50)
+        }
         for name in [me] + others {
-            book.handlePollResult(offers[name] ?? Offers(), hasResponded: true, from: name, at: Sample.instant(now))
+            book.applyPollResult(offers[name] ?? Offers(), hasResponded: true, fromOwner: name, at: Sample.instant(now))
         }
         return book
     }
@@ -38,11 +40,14 @@ import Testing
             c: Offers(tasks: [Self.makeOffer(21, at: 1000)]),
         ])
         let now = Sample.instant(10_001)
-        #expect(Self.taskIDsByOwner(book.selectTasks(1, at: now)) == [a: [Sample.task(11)]])
-        #expect(Self.taskIDsByOwner(book.selectTasks(2, at: now)) == [c: [Sample.task(21)], Self.me: [Sample.task(1)]])
+        #expect(Self.taskIDsByOwner(book.selectTasks(count: 1, at: now)) == [a: [Sample.task(11)]])
+        #expect(
+            Self.taskIDsByOwner(book.selectTasks(count: 2, at: now)) == [
+                c: [Sample.task(21)], Self.me: [Sample.task(1)],
+            ])
         // A selected task is not selected again, even if its owner still offers it.
-        book.handlePollResult(Offers(tasks: [Self.makeOffer(21, at: 1000)]), hasResponded: true, from: c, at: now)
-        #expect(Self.taskIDsByOwner(book.selectTasks(100, at: now))[c] == nil)
+        book.applyPollResult(Offers(tasks: [Self.makeOffer(21, at: 1000)]), hasResponded: true, fromOwner: c, at: now)
+        #expect(Self.taskIDsByOwner(book.selectTasks(count: 100, at: now))[c] == nil)
     }
 
     /// When ages differ by less than their precision, local tasks win, so that a batch involves few owners.
@@ -53,7 +58,7 @@ import Testing
             Self.me: Offers(tasks: (11...15).map { Self.makeOffer($0, at: 5050 + Int64($0)) }),
         ])
         #expect(
-            Self.taskIDsByOwner(book.selectTasks(5, at: Sample.instant(10_001))) == [
+            Self.taskIDsByOwner(book.selectTasks(count: 5, at: Sample.instant(10_001))) == [
                 Self.me: (11...15).map(Sample.task)
             ])
     }
@@ -65,7 +70,9 @@ import Testing
             c: Offers(tasks: (101...110).map { Self.makeOffer($0, at: 9000, key: "small") }),
         ])
         var small = 0
-        for _ in 0..<20 { small += Self.taskIDsByOwner(book.selectTasks(1, at: Sample.instant(10_001)))[c]?.count ?? 0 }
+        for _ in 0..<20 {
+            small += Self.taskIDsByOwner(book.selectTasks(count: 1, at: Sample.instant(10_001)))[c]?.count ?? 0
+        }
         #expect(small == 10)
     }
 
@@ -77,12 +84,14 @@ import Testing
             Self.me: Offers(tasks: [Self.makeOffer(9, at: 5000)]),
         ])
         let now = Sample.instant(10_001)
-        #expect(Self.taskIDsByOwner(book.selectTasks(9, at: now)) == [c: (1...3).map(Sample.task)])
-        #expect(book.selectTasks(1, at: now).isEmpty && book.needsPoll)
-        let polls = book.ownersToPoll(for: 1, at: now, expectsNotices: false) { _ in .milliseconds(50) }
+        #expect(Self.taskIDsByOwner(book.selectTasks(count: 9, at: now)) == [c: (1...3).map(Sample.task)])
+        #expect(book.selectTasks(count: 1, at: now).isEmpty && book.needsPoll)
+        let polls = book.startPollingOwners(wantedTaskCount: 1, at: now, expectsNewTaskNotices: false) { _ in
+            .milliseconds(50)
+        }
         #expect(polls.polled == [c] && polls.awaited == [c])
-        book.handlePollResult(Offers(tasks: [Self.makeOffer(4, at: 1000)]), hasResponded: true, from: c, at: now)
-        #expect(Self.taskIDsByOwner(book.selectTasks(1, at: now)) == [c: [Sample.task(4)]])
+        book.applyPollResult(Offers(tasks: [Self.makeOffer(4, at: 1000)]), hasResponded: true, fromOwner: c, at: now)
+        #expect(Self.taskIDsByOwner(book.selectTasks(count: 1, at: now)) == [c: [Sample.task(4)]])
     }
 
     @Test func unresponsiveOwnerIsSkippedAfterTheTimeout() {
@@ -91,20 +100,24 @@ import Testing
             c: Offers(tasks: [Self.makeOffer(1, at: 0)]), Self.me: Offers(tasks: [Self.makeOffer(9, at: 5000)]),
         ])
         func awaitedOwners(at time: Int64) -> Set<NodeName> {
-            book.ownersToPoll(for: 1, at: Sample.instant(time), expectsNotices: false) { _ in .milliseconds(50) }
-                .awaited
+            book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(time), expectsNewTaskNotices: false) { _ in
+                .milliseconds(50)
+            }
+            .awaited
         }
         #expect(awaitedOwners(at: 10_100).contains(c))
-        book.handlePollResult(
-            Offers(tasks: [Self.makeOffer(9, at: 5000)]), hasResponded: true, from: Self.me, at: Sample.instant(10_100))
-        book.handlePollResult(Offers(), hasResponded: true, from: Self.others[0], at: Sample.instant(10_100))
+        book.applyPollResult(
+            Offers(tasks: [Self.makeOffer(9, at: 5000)]), hasResponded: true, fromOwner: Self.me,
+            at: Sample.instant(10_100))
+        book.applyPollResult(Offers(), hasResponded: true, fromOwner: Self.others[0], at: Sample.instant(10_100))
         #expect(awaitedOwners(at: 10_140) == [c])
         #expect(awaitedOwners(at: 10_150).isEmpty)
         // The offers from c are too old to use.
-        #expect(Self.taskIDsByOwner(book.selectTasks(1, at: Sample.instant(10_150))) == [Self.me: [Sample.task(9)]])
-        book.handlePollResult(
-            Offers(tasks: [Self.makeOffer(1, at: 0)]), hasResponded: true, from: c, at: Sample.instant(10_200))
-        #expect(Self.taskIDsByOwner(book.selectTasks(1, at: Sample.instant(10_200))) == [c: [Sample.task(1)]])
+        #expect(
+            Self.taskIDsByOwner(book.selectTasks(count: 1, at: Sample.instant(10_150))) == [Self.me: [Sample.task(9)]])
+        book.applyPollResult(
+            Offers(tasks: [Self.makeOffer(1, at: 0)]), hasResponded: true, fromOwner: c, at: Sample.instant(10_200))
+        #expect(Self.taskIDsByOwner(book.selectTasks(count: 1, at: Sample.instant(10_200))) == [c: [Sample.task(1)]])
     }
 
     /// While workers are waiting, an owner sends a notice when it has new tasks, and gets a lease request without being
@@ -114,28 +127,31 @@ import Testing
         var book = Self.makeBook([:])
         let now = Sample.instant(12_000)
         func polledOwners() -> [NodeName] {
-            book.ownersToPoll(for: 3, at: now, expectsNotices: true) { _ in .milliseconds(50) }.polled
+            book.startPollingOwners(wantedTaskCount: 3, at: now, expectsNewTaskNotices: true) { _ in .milliseconds(50) }
+                .polled
         }
-        #expect(polledOwners().isEmpty && book.selectTasks(3, at: now).isEmpty)
-        book.handleNewTasksNotice(from: a)
+        #expect(polledOwners().isEmpty && book.selectTasks(count: 3, at: now).isEmpty)
+        book.markOwnerHasNewTasks(a)
         #expect(polledOwners().isEmpty)
-        let selections = book.selectTasks(3, at: now)
+        let selections = book.selectTasks(count: 3, at: now)
         #expect(selections.map(\.owner) == [a] && selections.first?.wanted == 3)
-        #expect(book.selectTasks(3, at: now).isEmpty)
+        #expect(book.selectTasks(count: 3, at: now).isEmpty)
     }
 
     /// A node of an earlier release responds to the poll, but does not support offers.
     @Test func ownerWithoutOfferSupportIsNotPolled() {
         let c = Self.others[1]
         var book = Self.makeBook([Self.me: Offers(tasks: [Self.makeOffer(1, at: 5000)])])
-        book.handlePollResult(nil, hasResponded: true, from: c, at: Sample.instant(10_000))
+        book.applyPollResult(nil, hasResponded: true, fromOwner: c, at: Sample.instant(10_000))
         #expect(book.ownersWithoutOfferSupport == [c])
         #expect(
-            !book.ownersToPoll(for: 1, at: Sample.instant(20_000), expectsNotices: false) { _ in .zero }.polled
+            !book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(20_000), expectsNewTaskNotices: false) {
+                _ in .zero
+            }.polled
                 .contains(c))
         // The node has been upgraded.
         let selection = OfferBook.Selection(owner: c, wanted: 1, offerLimit: 64)
-        book.handleLeaseResponse(selection, leasedCount: 0, Offers(), at: Sample.instant(20_000))
+        book.applyLeaseResponse(for: selection, leasedCount: 0, newOffers: Offers(), at: Sample.instant(20_000))
         #expect(book.ownersWithoutOfferSupport.isEmpty)
     }
 
@@ -148,13 +164,13 @@ import Testing
         let new = try harness.submit(spec)
         func leaseTasks(_ request: WorkerLeaseRequest) -> [TaskID] {
             harness.owner.leaseTasks(
-                for: request, as: NodeID(name: Sample.name("w"), generation: Generation(7)), at: Self.me,
-                bytes: 1 << 20,
-                now: harness.now, timestamp: Sample.timestamp
+                for: request, as: NodeID(name: Sample.name("w"), generation: Generation(7)), via: Self.me,
+                maxBytes: 1 << 20,
+                at: harness.now, timestamp: Sample.timestamp
             ).map(\.id)
         }
         var request = WorkerLeaseRequest(worker: Sample.name("w"), leaseMilliseconds: 5000, wanted: 1, taskTypes: ["t"])
-        let offers = harness.owner.offers(for: request, limit: 2, at: harness.now)
+        let offers = harness.owner.nextReadyTaskOffers(for: request, limit: 2, at: harness.now)
         #expect(offers.tasks.map(\.id) == old && offers.isTruncated)
         request.preferredTasks = [old[1]]
         #expect(leaseTasks(request) == [old[1]])

@@ -31,14 +31,14 @@ import Testing
     ) -> [WorkerLease] {
         let holder = NodeID(name: worker, generation: Generation(secret))
         return harness.owner.leaseTasks(
-            for: request, as: holder, at: contactNode, bytes: 1 << 20, now: harness.now, timestamp: Sample.timestamp
+            for: request, as: holder, via: contactNode, maxBytes: 1 << 20, at: harness.now, timestamp: Sample.timestamp
         ).map { WorkerLease(attempt: $0.attempt, holder: holder) }
     }
 
     private static func renewLeases(
         _ harness: OwnerHarness, _ request: WorkerLeaseRequest, at contactNode: NodeName = Sample.me.name
     ) -> [StoppedLease] {
-        harness.owner.renewLeases(for: request, at: contactNode, now: harness.now, timestamp: Sample.timestamp)
+        harness.owner.renewLeases(for: request, via: contactNode, at: harness.now, timestamp: Sample.timestamp)
     }
 
     /// Returns a harness with one task that is leased to the worker.
@@ -52,7 +52,8 @@ import Testing
     private static func reportOutcome(_ harness: OwnerHarness, _ lease: WorkerLease, _ outcome: AttemptOutcome) -> Bool
     {
         let isTaken = harness.owner.receive(
-            AttemptReport(attempt: lease.attempt, outcome: outcome), of: lease.holder, request: 9, at: harness.now,
+            AttemptReport(attempt: lease.attempt, outcome: outcome), fromWorker: lease.holder, requestID: 9,
+            at: harness.now,
             timestamp: Sample.timestamp, into: &harness.effects)
         harness.commitPendingEntries()
         return isTaken
@@ -68,7 +69,8 @@ import Testing
         urgent.priority = .high
         let ids = try harness.submit(
             Self.makeSpec("a"), Self.makeSpec("b"), urgent, Self.makeSpec("own"), Self.makeSpec("a"))
-        #expect(!harness.owner.mayHaveReadyTasks(["c"]) && harness.owner.mayHaveReadyTasks(["c", "b"]))
+        #expect(
+            !harness.owner.mayHaveReadyTasks(ofTypes: ["c"]) && harness.owner.mayHaveReadyTasks(ofTypes: ["c", "b"]))
         let first = Self.leaseTasks(harness, Self.makeRequest(wanted: 2, types: ["a", "own"]))
         #expect(first.map(\.attempt.id) == [ids[2], ids[0]])
         let second = Self.leaseTasks(harness, Self.makeRequest(wanted: 9, types: ["a", "own"]))

@@ -29,18 +29,19 @@ import Testing
         copy.apply(Sample.entry(2, 11))
         #expect(copy.contains(Sample.position(2, 11)) == true)
         #expect(copy.contains(Sample.position(2, 10)) == nil)
-        #expect(copy.entries(after: 9, within: Bound(bytes: 1000)) == nil)
-        #expect(copy.entries(after: 10, within: Bound(bytes: 1000))?.count == 1)
-        #expect(copy.entries(after: 11, within: Bound(bytes: 1000))?.isEmpty == true)
-        #expect(copy.position(at: 9) == nil)
+        #expect(copy.entries(afterSequence: 9, within: Bound(bytes: 1000)) == nil)
+        #expect(copy.entries(afterSequence: 10, within: Bound(bytes: 1000))?.count == 1)
+        #expect(copy.entries(afterSequence: 11, within: Bound(bytes: 1000))?.isEmpty == true)
+        #expect(copy.position(atSequence: 9) == nil)
     }
 
     @Test func batchesAreBoundedByBytesAndNeverEmpty() {
         let copy = Self.makeCopy((1...5).map { Sample.entry(1, $0, payload: 1000) })
-        #expect(copy.entries(after: 0, within: Bound(bytes: 1))?.count == 1)
+        #expect(copy.entries(afterSequence: 0, within: Bound(bytes: 1))?.count == 1)
         #expect(
-            copy.entries(after: 0, within: Bound(bytes: 3 * Sample.entry(1, 1, payload: 1000).event.cost))?.count == 3)
-        #expect(copy.entries(after: 3)?.map(\.position.sequence) == [4, 5])
+            copy.entries(afterSequence: 0, within: Bound(bytes: 3 * Sample.entry(1, 1, payload: 1000).event.cost))?
+                .count == 3)
+        #expect(copy.entries(afterSequence: 3)?.map(\.position.sequence) == [4, 5])
     }
 
     @Test func onlyCommittedEntriesAreTrimmed() {

@@ -168,12 +168,14 @@ import Testing
         var stored = StoredLedgers()
         stored.handleSnapshotStart()
         var parts = 0
-        while let part = writer.nextRecords(ledgers: held.keys.sorted(), within: Bound(bytes: 1), copy: { held[$0] }) {
+        while let part = writer.nextRecords(
+            ledgers: held.keys.sorted(), within: Bound(bytes: 1), replicaOfLedger: { held[$0] })
+        {
             for record in part { try stored.apply(record) }
             parts += 1
             if parts == 2 {
                 held[Sample.ledger] = nil
-                writer.handleLedgerDropped(Sample.ledger)
+                writer.discardProgress(ofDroppedLedger: Sample.ledger)
                 try stored.apply(.dropped(Sample.ledger))
             } else if parts == 3 {
                 // The ledger returns as a different copy.

@@ -65,7 +65,7 @@ struct LedgerOracle {
         recordWrittenEntries(copy, by: ledgerTerm)
         let from = checkedUpTo[ledgerTerm] ?? 0
         // A primary that received a full copy may know that older entries are committed without having them in its log.
-        guard committed > from, var logPosition = copy.position(at: committed) else { return nil }
+        guard committed > from, var logPosition = copy.position(atSequence: committed) else { return nil }
         checkedUpTo[ledgerTerm] = committed
         var history: [LedgerEntry] = []
         while logPosition.sequence > from, let written = written[ledgerTerm.ledger]?[logPosition] {

@@ -41,7 +41,7 @@ extension LedgerSimulation {
                     return recordViolation(
                         "\(replica) is listed for \(ledger.id) but has no entries, and \(last) is committed")
                 }
-                let held = copy.position(at: last.sequence)
+                let held = copy.position(atSequence: last.sequence)
                 if copy.last.sequence < last.sequence || held ?? last != last {
                     return recordViolation(
                         "\(replica) is listed for \(ledger.id) but is at \(copy.last), and \(last) is committed")

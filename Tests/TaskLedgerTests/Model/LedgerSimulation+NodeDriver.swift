@@ -26,12 +26,12 @@ extension LedgerSimulation {
         }.map { nodes[$0].replica }
         let linked = linkedNames(node)
         nodes[node].owner.performMaintenance(
-            candidates: candidates, copies: settings.copies, at: now, isLinked: linked.contains,
+            replicaCandidates: candidates, targetCopyCount: settings.copies, at: now, isLinked: linked.contains,
             into: &nodes[node].effects)
         for (holder, attempts) in nodes[node].owner.unverifiedLeasesByHolder() {
             if holder == nodes[node].id {
-                let verification = nodes[node].holder.verifyHeldAttempts(attempts)
-                nodes[node].owner.handleLeaseVerification(
+                let verification = nodes[node].holder.confirmHeldAndRejectMissing(attempts)
+                nodes[node].owner.applyLeaseVerification(
                     confirmed: verification.held, notHeld: verification.missing, at: now, timestamp: timestamp)
             } else if let other = index(of: holder.name), nodes[other].id == holder {
                 send(.verifyLeases(attempts), from: node, to: other)
@@ -54,7 +54,7 @@ extension LedgerSimulation {
     }
 
     func write(_ records: [JournalRecord], at node: Int) {
-        for case .dropped(let id) in records { nodes[node].journal.snapshot?.handleLedgerDropped(id) }
+        for case .dropped(let id) in records { nodes[node].journal.snapshot?.discardProgress(ofDroppedLedger: id) }
         nodes[node].journal.write(records)
     }
 
@@ -154,7 +154,7 @@ extension LedgerSimulation {
         lastRequest += 1
         do throws(OwnerRejection) {
             let ids = try nodes[node].owner.submit(
-                specs, request: lastRequest, at: now, microseconds: UInt64(now.nanoseconds / 1000))
+                specs, requestID: lastRequest, at: now, microsecondsSinceEpoch: UInt64(now.nanoseconds / 1000))
             oracle.requests[lastRequest] = ids
             for id in ids {
                 oracle.ledgerOf[id] = nodes[node].owner.task(id).flatMap { _ in nodes[node].owner.ledger(containing: id)
@@ -185,7 +185,7 @@ extension LedgerSimulation {
         for node in nodes.indices where nodes[node].isUp && nodes[node].owner.task(id) != nil {
             lastRequest += 1
             let decision = nodes[node].owner.cancel(
-                id, request: lastRequest, timestamp: timestamp, into: &nodes[node].effects)
+                id, requestID: lastRequest, timestamp: timestamp, into: &nodes[node].effects)
             log("\(nodes[node].name) is to cancel \(id): \(decision)")
             runTurn(node)
         }
@@ -224,7 +224,7 @@ extension LedgerSimulation {
             viewNumber: view.number, roles: roles, members: Set(view.members.keys),
             removedHolderDeadline: { _ in fencedUntil }, at: now,
             timestamp: timestamp,
-            copies: { id in
+            takeReplica: { id in
                 let copy = replicas.removeValue(forKey: id)?.copy ?? LedgerCopy(id: id)
                 bases[id] = copy.last
                 return copy
@@ -242,7 +242,9 @@ extension LedgerSimulation {
 
     /// Rejoins a node that was removed while alive. The node gets a new generation and keeps its replicas.
     private func rejoinAsNewGeneration(_ node: Int) {
-        for ledger in nodes[node].owner.ownedLedgers { nodes[node].owner.stepDown(ledger, into: &nodes[node].effects) }
+        for ledger in nodes[node].owner.ownedLedgers {
+            nodes[node].owner.stepDown(asPrimaryOf: ledger, into: &nodes[node].effects)
+        }
         runTurn(node)
         nodes[node].generation = max(nodes[node].generation + 1, UInt64(now.nanoseconds / 1_000_000))
         nodes[node].owner.rejoin(as: nodes[node].id)
@@ -260,7 +262,7 @@ extension LedgerSimulation {
                 continue
             }
             var records: [JournalRecord] = []
-            nodes[node].replicas[id]?.sealTerm(ledger.term, into: &records)
+            nodes[node].replicas[id]?.sealTerms(below: ledger.term, into: &records)
             write(records, at: node)
             let isListed = ledger.replicas.contains(nodes[node].replica)
             if !isListed, !nodes[node].offers.contains(id),
@@ -322,7 +324,7 @@ extension LedgerSimulation {
             }
             log("\(nodes[node].name) grants \(assignments.map(\.id)) to \(thief)")
             guard let other = index(of: thief.name), nodes[other].id == thief, isLinked(node, other) else {
-                nodes[node].owner.handleGrantFailure(assignments.map(\.attempt))
+                nodes[node].owner.markLeasesUnverified(of: assignments.map(\.attempt))
                 return
             }
             lastRequest += 1
@@ -412,7 +414,8 @@ extension LedgerSimulation {
 
     func handleAttemptEnd(_ attempt: AttemptID, _ outcome: AttemptOutcome, at node: Int) {
         oracle.running[attempt.id]?.removeAll { $0.node == node && $0.token == attempt.token }
-        updateLeaseHolder(node) { [timestamp] in $0.handleAttemptEnd(attempt, outcome, timestamp: timestamp, into: &$1)
+        updateLeaseHolder(node) { [timestamp] in
+            $0.finishAttempt(attempt, outcome: outcome, timestamp: timestamp, into: &$1)
         }
         sendOutcomeReports(node)
         runTurn(node)
@@ -428,14 +431,15 @@ extension LedgerSimulation {
         case .copy(let request, let epoch):
             handleReplicationRequest(request.ledger, epoch, at: node, to: from) { $0.handle(request, into: &$1) }
         case .reply(let ledger, let reply, let epoch):
-            nodes[node].owner.handle(
-                reply, of: ledger, from: sender.name, epoch: epoch, at: now,
+            nodes[node].owner.handleReplicaReply(
+                reply, of: ledger, fromReplica: sender.name, epoch: epoch, at: now,
                 into: &nodes[node].effects)
         case .steal(let request):
             // The owner grants tasks only to members of its view, because it could not locate any other node later.
             guard nodes[node].view?.members[sender] != nil else { break }
             _ = nodes[node].owner.grantTasks(
-                to: sender, slots: 4, limit: request.wanted, minimumPriority: request.minimumPriority, bytes: 64 << 10,
+                to: sender, thiefSlotCount: 4, maxTasks: request.wanted, minimumPriority: request.minimumPriority,
+                maxBytes: 64 << 10,
                 at: now,
                 timestamp: timestamp)
         case .grant(let assignments, let request):
@@ -444,7 +448,7 @@ extension LedgerSimulation {
         case .granted(let request):
             nodes[node].grantsInFlight[request] = nil
         case .started(let attempts):
-            nodes[node].owner.handleAttemptsStarted(attempts, at: now, timestamp: timestamp)
+            nodes[node].owner.recordAttemptsStarted(attempts, at: now, timestamp: timestamp)
         case .report(let reports):
             for report in reports {
                 nodes[node].owner.receive(
@@ -455,16 +459,16 @@ extension LedgerSimulation {
         case .stop(let attempt):
             updateLeaseHolder(node) { [timestamp] in $0.stopAttempt(attempt, timestamp: timestamp, into: &$1) }
         case .verifyLeases(let attempts):
-            let verification = nodes[node].holder.verifyHeldAttempts(attempts)
+            let verification = nodes[node].holder.confirmHeldAndRejectMissing(attempts)
             send(.leasesVerified(verification.held, missing: verification.missing), from: node, to: from)
         case .leasesVerified(let held, let missing):
-            nodes[node].owner.handleLeaseVerification(confirmed: held, notHeld: missing, at: now, timestamp: timestamp)
+            nodes[node].owner.applyLeaseVerification(confirmed: held, notHeld: missing, at: now, timestamp: timestamp)
         case .offer(let request):
             guard nodes[node].owner.term(of: request.ledger) != nil else { break }
             lastRequest += 1
             nodes[node].adoptions[lastRequest] = { [self] in send(.offered(request.ledger), from: node, to: from) }
             nodes[node].owner.adoptDivergedEntries(
-                request.tail, into: request.ledger, request: lastRequest, at: now,
+                request.tail, into: request.ledger, requestID: lastRequest, at: now,
                 effects: &nodes[node].effects)
         case .offered(let ledger):
             if nodes[node].offers.contains(ledger) { dropReplica(ledger, at: node) }
@@ -486,7 +490,7 @@ extension LedgerSimulation {
             // the primary of a deleted ledger, could use it in place of a backup replica that has moved on.
             if let view = nodes[node].view {
                 let term = view.ledger(ledger)?.term ?? (ledger.rawValue < view.nextLedger ? Term(1 << 62) : Term(0))
-                replica.sealTerm(term, into: &records)
+                replica.sealTerms(below: term, into: &records)
             }
             reply = handle(&replica, &records)
             // The replica now matches the primary, which relies on it, so it must not be offered and dropped.

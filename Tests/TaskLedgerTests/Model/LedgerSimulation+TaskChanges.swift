@@ -15,7 +15,7 @@ extension LedgerSimulation {
         guard let change = changes.randomElement(using: &random) else { return }
         lastRequest += 1
         let decision = nodes[node].owner.applyChange(
-            change, for: id, request: lastRequest, at: now, timestamp: timestamp)
+            change, for: id, requestID: lastRequest, at: now, timestamp: timestamp)
         log("\(nodes[node].name): \(change) of \(id) is \(decision)")
         if change == .retry, decision == .done { oracle.manualRetries += 1 }
     }

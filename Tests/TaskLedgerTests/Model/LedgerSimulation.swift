@@ -171,11 +171,11 @@ final class LedgerSimulation {
         versions[linkID(a, b), default: 0] += 1
         for (here, there) in [(a, b), (b, a)] where nodes[here].isUp {
             let peer = nodes[there].name
-            nodes[here].owner.handleLinkDown(peer, at: now)
+            nodes[here].owner.handleLinkDown(toReplica: peer, at: now)
             for request in nodes[here].grantsInFlight.keys.sorted()
             where nodes[here].grantsInFlight[request]?.to == peer {
                 if let attempts = nodes[here].grantsInFlight.removeValue(forKey: request)?.attempts {
-                    nodes[here].owner.handleGrantFailure(attempts)
+                    nodes[here].owner.markLeasesUnverified(of: attempts)
                 }
             }
             runTurn(here)
@@ -196,11 +196,11 @@ final class LedgerSimulation {
             handleAttemptEnd(attempt, outcome, at: node)
         case .outcomeStored(let node, let process, let id, let token):
             guard nodes[node].process == process, nodes[node].isUp else { return }
-            nodes[node].owner.handleOutcomeStored(id, under: token)
+            nodes[node].owner.markOutcomeStoredInRegistry(of: id, token: token)
             runTurn(node)
         case .requestFailed(let node, let process, let ledger, let name, let epoch):
             guard nodes[node].process == process, nodes[node].isUp else { return }
-            nodes[node].owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: now)
+            nodes[node].owner.handleReplicationRequestFailure(of: ledger, toReplica: name, epoch: epoch, at: now)
             runTurn(node)
         case .synced(let node, let process, let position):
             guard nodes[node].process == process, nodes[node].isUp else { return }

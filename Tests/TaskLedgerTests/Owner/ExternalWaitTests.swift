@@ -30,10 +30,11 @@ import Testing
     }
 
     private func submitSignal(_ number: UInt64, for time: UInt64? = nil) throws -> TaskID {
-        let spec = TaskSpec.signalTaskSpec(named: "paid", awaitedFor: time)
+        let spec = TaskSpec.signalTaskSpec(named: "paid", waitMilliseconds: time)
         return try node.owner.submit(
-            [spec], ids: [Sample.task(number)], isResend: [false], home: Sample.ledger, request: 1, at: node.now)[0]
-            .task
+            [spec], ids: [Sample.task(number)], isResend: [false], homeLedger: Sample.ledger, requestID: 1, at: node.now
+        )[0]
+        .task
     }
 
     @Test(arguments: [false, true]) func externalCompletionTimeoutStartsWhenDependenciesFinish(failsOver: Bool) throws {

@@ -173,7 +173,7 @@ import Testing
         let start = try #require(harness.runTurn().starts.first)
         harness.reportOutcome(start.attempt, .completed([2]))
         harness.commitPendingEntries()
-        harness.owner.handleOutcomeStored(id, under: old)
+        harness.owner.markOutcomeStoredInRegistry(of: id, token: old)
         #expect(harness.owner.unwrittenCount == 1)
         harness.markOutcomeStored(id)
         #expect(harness.owner.unwrittenCount == 0)

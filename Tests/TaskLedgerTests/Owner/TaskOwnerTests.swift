@@ -39,7 +39,7 @@ final class OwnerHarness {
             members: Set(members), removedHolderDeadline: { _ in leasesFencedUntil },
             formerHolderDeadline: formerHolderDeadline, at: now,
             timestamp: Sample.timestamp,
-            copies: { copy ?? LedgerCopy(id: $0) }, into: &effects)
+            takeReplica: { copy ?? LedgerCopy(id: $0) }, into: &effects)
         if runsFirstScanStep { owner.continueRecoveryScan(at: now) }
     }
 
@@ -49,7 +49,7 @@ final class OwnerHarness {
     func finishRecoveryScan() { while owner.isRecovering { owner.continueRecoveryScan(at: now) } }
 
     func submit(_ specs: TaskSpec...) throws -> [TaskID] {
-        try owner.submit(specs, request: 1, at: now, microseconds: 1)
+        try owner.submit(specs, requestID: 1, at: now, microsecondsSinceEpoch: 1)
     }
 
     /// Starts ready tasks and commits pending entries. Returns the starts and all other accumulated effects, and clears
@@ -78,7 +78,7 @@ final class OwnerHarness {
     /// Grants up to `limit` tasks to the thief.
     func grantToThief(_ limit: Int = 1, minimum: Priority = .low, bytes: Int = 1 << 20) -> [Assignment] {
         _ = owner.grantTasks(
-            to: Sample.thief, slots: 64, limit: limit, minimumPriority: minimum, bytes: bytes, at: now,
+            to: Sample.thief, thiefSlotCount: 64, maxTasks: limit, minimumPriority: minimum, maxBytes: bytes, at: now,
             timestamp: Sample.timestamp)
         owner.applyCommitsWithInstantSync(into: &effects)
         defer { effects = [] }
@@ -90,7 +90,7 @@ final class OwnerHarness {
     /// Gives up the ledger, and returns the copy that the next primary would take over.
     @discardableResult
     func stepDown() -> LedgerCopy? {
-        owner.stepDown(Sample.ledger, into: &effects)
+        owner.stepDown(asPrimaryOf: Sample.ledger, into: &effects)
         return effects.compactMap { if case .deposed(let copy) = $0 { copy } else { nil } }.last
     }
     func commitPendingEntries() { owner.applyCommitsWithInstantSync(into: &effects) }
@@ -99,28 +99,29 @@ final class OwnerHarness {
     }
 
     func cancel(_ id: TaskID) -> CancelDecision {
-        owner.cancel(id, request: 2, timestamp: Sample.timestamp, into: &effects)
+        owner.cancel(id, requestID: 2, timestamp: Sample.timestamp, into: &effects)
     }
 
     func markOutcomeStored(_ id: TaskID) {
-        if let token = owner.task(id)?.resultToken { owner.handleOutcomeStored(id, under: token) }
+        if let token = owner.task(id)?.resultToken { owner.markOutcomeStoredInRegistry(of: id, token: token) }
     }
 
     func applyChange(_ change: TaskChange, for id: TaskID) -> TaskChangeDecision {
-        owner.applyChange(change, for: id, request: 3, at: now, timestamp: Sample.timestamp)
+        owner.applyChange(change, for: id, requestID: 3, at: now, timestamp: Sample.timestamp)
     }
 
     /// Runs maintenance and returns whether it reports the ledger as drained in view 2, term 2.
     func isDrained() -> Bool {
         effects = []
-        owner.performMaintenance(candidates: [], copies: 2, at: now, isLinked: { _ in true }, into: &effects)
+        owner.performMaintenance(
+            replicaCandidates: [], targetCopyCount: 2, at: now, isLinked: { _ in true }, into: &effects)
         return effects.contains { if case .drained(Sample.ledger, Term(2), view: 2) = $0 { true } else { false } }
     }
 
     /// Offers entries that only another replica has, and returns whether they were adopted and committed.
     func adoptAndCommit(_ tail: [LedgerEntry]) -> Bool {
         effects = []
-        owner.adoptDivergedEntries(tail, into: Sample.ledger, request: 4, at: now, effects: &effects)
+        owner.adoptDivergedEntries(tail, into: Sample.ledger, requestID: 4, at: now, effects: &effects)
         owner.applyCommitsWithInstantSync(into: &effects)
         return effects.contains { if case .accepted(request: 4) = $0 { true } else { false } }
     }
@@ -128,8 +129,8 @@ final class OwnerHarness {
     // These wrappers exist because `#require` copies the receiver of a call, and `TaskOwner` is noncopyable.
     func task(_ id: TaskID) -> TaskRecord? { owner.task(id) }
     func copy(of ledger: LedgerID) -> LedgerCopy? { owner.ledgerCopy(of: ledger) }
-    func workflowRecords(_ root: TaskID) -> [TaskRecord]? { owner.workflowRecords(root) }
-    func statistics(of queue: String, at now: Instant) -> QueueStatistics? { owner.statistics(of: queue, at: now) }
+    func workflowRecords(_ root: TaskID) -> [TaskRecord]? { owner.workflowRecords(forRoot: root) }
+    func statistics(of queue: String, at now: Instant) -> QueueStatistics? { owner.statistics(ofQueue: queue, at: now) }
     var nextTimerDeadline: Instant? { owner.nextTimerDeadline }
 
     func status(_ id: TaskID) -> TaskStatus? { owner.task(id)?.status }
@@ -172,9 +173,10 @@ final class OwnerHarness {
         for next in candidates + candidates.prefix(2) {
             let now = harness.now
             harness.owner.performMaintenance(
-                candidates: candidates, copies: 2, at: now, isLinked: { _ in true }, into: &harness.effects)
+                replicaCandidates: candidates, targetCopyCount: 2, at: now, isLinked: { _ in true },
+                into: &harness.effects)
             #expect(harness.owner.ledgers[0].primary.learner == next)
-            harness.owner.handleLinkDown(next.name, at: now)
+            harness.owner.handleLinkDown(toReplica: next.name, at: now)
             harness.now = now + Limits.replicaTimeout + .milliseconds(1)
         }
     }
@@ -283,7 +285,7 @@ final class OwnerHarness {
         harness.now = harness.now + .milliseconds(100)
         harness.fireDueTimers()
         #expect(harness.status(id) == .processing)
-        harness.owner.handleLeaseVerification(
+        harness.owner.applyLeaseVerification(
             confirmed: [], notHeld: [attempt], at: harness.now, timestamp: Sample.timestamp)
         #expect(harness.status(id) == .pending)
         harness.fireDueTimers()
@@ -337,7 +339,8 @@ final class OwnerHarness {
             #expect(start.isIsolated == isIsolated)
             let record = try #require(harness.task(id))
             let lease = try #require(record.lease)
-            harness.owner.interruptAttempt(record, lease, isBlamed: true, in: 0, timestamp: Sample.timestamp)
+            harness.owner.interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: true, inLedgerAt: 0, timestamp: Sample.timestamp)
         }
         #expect(harness.status(id) == .failed)
         #expect(harness.owner.task(id)?.failure?.type == "poison")

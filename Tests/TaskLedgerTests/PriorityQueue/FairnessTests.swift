@@ -20,7 +20,7 @@ import Testing
     {
         var order = ""
         var count = 0
-        while count < limit, let item = queue.popHead() {
+        while count < limit, let item = queue.popNextItem() {
             order += name(item)
             count += 1
         }
@@ -40,7 +40,7 @@ import Testing
         for id in [3, 1, 2] as [UInt64] { queue.insert(Self.makeItem(id, key: "a", at: Int64(id))) }
         queue.insert(Self.makeItem(9, key: "b", at: 0))
         var taken: [TaskID] = []
-        while let item = queue.popHead() { if item.fairnessKey == "a" { taken.append(item.id) } }
+        while let item = queue.popNextItem() { if item.fairnessKey == "a" { taken.append(item.id) } }
         #expect(taken == [1, 2, 3].map(Sample.task))
     }
 
@@ -51,7 +51,7 @@ import Testing
         for id in 20...29 as ClosedRange<UInt64> {
             queue.insert(Self.makeItem(id, key: "b", at: Int64(id)))
             // Key b has only one task at a time, but must still wait for its turn like key a.
-            while let item = queue.popHead() {
+            while let item = queue.popNextItem() {
                 order += item.fairnessKey
                 if item.fairnessKey == "b" { break }
             }
@@ -62,8 +62,8 @@ import Testing
     @Test(arguments: [(1, 1, "abab"), (3, 1, "aaab"), (1, 3, "abbb")] as [(UInt16, UInt16, String)])
     func queuesAreServedInProportionToTheirWeights(a: UInt16, b: UInt16, pattern: String) {
         var queue = ReadyQueue()
-        queue.setShare(a, of: "a")
-        queue.setShare(b, of: "b")
+        queue.setSchedulingWeight(a, ofQueue: "a")
+        queue.setSchedulingWeight(b, ofQueue: "b")
         for id in 1...400 as ClosedRange<UInt64> {
             queue.insert(Self.makeItem(id, id <= 200 ? "a" : "b", at: Int64(id)))
         }
@@ -84,17 +84,17 @@ import Testing
 
     @Test func blockedQueueIsSkippedAndAccumulatesNoTurns() {
         var queue = ReadyQueue()
-        queue.setBlocked(true, "a")
+        queue.setBlocked(true, queue: "a")
         for id in 1...1000 as ClosedRange<UInt64> { queue.insert(Self.makeItem(id, "a", at: -10_000_000)) }
         queue.insert(Self.makeItem(2001, "b", priority: 1, at: 5))
         queue.insert(Self.makeItem(2002, "b", priority: 2, at: 5))
         #expect(queue.head?.id == Sample.task(2002))
         #expect(Self.popOrder(&queue, { $0.queue }) == "bb")
         #expect(queue.count == 1000)
-        queue.setBlocked(false, "a")
+        queue.setBlocked(false, queue: "a")
         queue.insert(Self.makeItem(3000, "b", at: 5))
         #expect(Self.popOrder(&queue, { $0.queue }, limit: 3) == "aba")
-        queue.setBlocked(true, "a")
+        queue.setBlocked(true, queue: "a")
         #expect(queue.head == nil)
     }
 
@@ -104,7 +104,7 @@ import Testing
             queue.insert(Self.makeItem(id, key: "a", at: Int64(id)))
             queue.insert(Self.makeItem(10 + id, key: "b", at: Int64(10 + id)))
         }
-        let taken = (0..<4).compactMap { _ in queue.popHead() }
+        let taken = (0..<4).compactMap { _ in queue.popNextItem() }
         #expect(taken.map(\.fairnessKey) == ["a", "b", "a", "b"])
         // Puts back every second task.
         queue.putBack([taken[0], taken[2]])
@@ -114,7 +114,7 @@ import Testing
     @Test func itemsAheadMatchesTheActualPopOrder() throws {
         var random = SeededGenerator(seed: 3)
         var queue = ReadyQueue()
-        queue.setShare(3, of: "q1")
+        queue.setSchedulingWeight(3, ofQueue: "q1")
         var items: [ReadyQueue.Item] = []
         for id in 1...300 as ClosedRange<UInt64> {
             let item = Self.makeItem(
@@ -126,7 +126,7 @@ import Testing
         let chosen = items[150]
         let ahead = queue.itemsAhead(of: chosen, limit: 1000)
         var order: [TaskID] = []
-        while let item = queue.popHead(), item.id != chosen.id { order.append(item.id) }
+        while let item = queue.popNextItem(), item.id != chosen.id { order.append(item.id) }
         #expect(ahead.map(\.id) == order)
         #expect(!order.isEmpty)
     }
@@ -141,12 +141,12 @@ import Testing
             if id % 5 == 0 { item.ledger = other }
             queue.insert(item)
         }
-        queue.setBlocked(true, "q1")
+        queue.setBlocked(true, queue: "q1")
         queue.removeAll(of: Sample.ledger)
         #expect(queue.count == 8)
-        queue.setBlocked(false, "q1")
+        queue.setBlocked(false, queue: "q1")
         var left: [ReadyQueue.Item] = []
-        while let item = queue.popHead() { left.append(item) }
+        while let item = queue.popNextItem() { left.append(item) }
         #expect(left.map(\.id).sorted() == (1...8).map { Sample.task(5 * $0) })
         #expect(left.allSatisfy { $0.ledger == other })
     }
@@ -175,8 +175,8 @@ import Testing
             for id in 0..<50_000 as Range<UInt64> {
                 queue.insert(Self.makeItem(id, "q\(id % 10_000)", key: "k\(id % 7)", at: Int64(id)))
             }
-            for number in 0..<5000 { queue.setBlocked(true, "q\(number)") }
-            while queue.popHead() != nil {}
+            for number in 0..<5000 { queue.setBlocked(true, queue: "q\(number)") }
+            while queue.popNextItem() != nil {}
         }
         #expect(queue.count == 25_000)
         #expect(time < .seconds(20), "50,000 tasks took \(time)")

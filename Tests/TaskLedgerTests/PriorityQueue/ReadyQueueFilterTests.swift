@@ -21,7 +21,7 @@ import Testing
     private static func popItems(
         _ count: Int, of types: Set<String>, in queues: [String]? = nil, _ queue: inout ReadyQueue
     ) -> [ReadyQueue.Item] {
-        (0..<count).compactMap { _ in queue.popHead(queue.makeFilter(of: types, in: queues)) }
+        (0..<count).compactMap { _ in queue.popNextItem(matching: queue.makeFilter(ofTypes: types, inQueues: queues)) }
     }
 
     @Test func fairnessKeysAlternateAcrossTaskTypes() {
@@ -65,28 +65,28 @@ import Testing
                 priority: .random(in: 1...10, using: &random))
         }
         var queue = Self.makeQueue(waiting.shuffled(using: &random))
-        queue.setBlocked(true, "b")
+        queue.setBlocked(true, queue: "b")
         while !waiting.isEmpty {
             let types: Set<String> = [["x"], ["x", "y"], ["z", "none"]][.random(in: 0...2, using: &random)]
             let expected = waiting.filter { types.contains($0.type) && $0.queue == "a" }.min {
                 ReadyQueueTests.expectedSortKey($0) < ReadyQueueTests.expectedSortKey($1)
             }
-            #expect(queue.popHead(queue.makeFilter(of: types)) == expected)
+            #expect(queue.popNextItem(matching: queue.makeFilter(ofTypes: types)) == expected)
             waiting.removeAll { $0 == expected || $0.queue == "b" }
         }
-        queue.setBlocked(false, "b")
+        queue.setBlocked(false, queue: "b")
         #expect(queue.peekItems(limit: 1000).count == queue.count)
     }
 
     @Test func takingATaskOutOfOrderUsesItsKeysTurn() {
         var queue = Self.makeQueue(
             (1...4).map { Self.makeItem($0, "x", key: "a") } + (5...8).map { Self.makeItem($0, "x", key: "b") })
-        let filter = queue.makeFilter(of: ["x"])
-        let isTaken = (1...2).map { _ in queue.takeOutOfOrder(Self.makeItem(2, "x", key: "a"), for: filter) }
+        let filter = queue.makeFilter(ofTypes: ["x"])
+        let isTaken = (1...2).map { _ in queue.tryRemoveOutOfOrder(Self.makeItem(2, "x", key: "a"), for: filter) }
         #expect(isTaken == [true, false])
         #expect(Self.popItems(3, of: ["x"], &queue).map(\.fairnessKey) == ["b", "a", "b"])
-        queue.setBlocked(true, "default")
-        let isBlockedTaken = queue.takeOutOfOrder(Self.makeItem(8, "x", key: "b"), for: filter)
+        queue.setBlocked(true, queue: "default")
+        let isBlockedTaken = queue.tryRemoveOutOfOrder(Self.makeItem(8, "x", key: "b"), for: filter)
         #expect(!isBlockedTaken)
     }
 
@@ -98,7 +98,7 @@ import Testing
         queue.insert(other)
         queue.removeAll(of: Sample.ledger)
         #expect(queue.count == 1 && queue.types["y"] == nil)
-        #expect(queue.popHead(queue.makeFilter(of: ["x", "y"])) == other)
+        #expect(queue.popNextItem(matching: queue.makeFilter(ofTypes: ["x", "y"])) == other)
         #expect(queue.head == nil && queue.types.isEmpty)
     }
 }

@@ -32,12 +32,12 @@ import Testing
                 waiting.append(item)
             } else {
                 waiting.sort { Self.expectedSortKey($0) < Self.expectedSortKey($1) }
-                #expect(queue.popHead() == waiting.removeFirst())
+                #expect(queue.popNextItem() == waiting.removeFirst())
             }
         }
         waiting.sort { Self.expectedSortKey($0) < Self.expectedSortKey($1) }
-        for item in waiting { #expect(queue.popHead() == item) }
-        #expect(queue.popHead() == nil)
+        for item in waiting { #expect(queue.popNextItem() == item) }
+        #expect(queue.popNextItem() == nil)
     }
 
     @Test func lowestPriorityIsOvertakenForAtMostNineAgingIntervals() {
@@ -53,10 +53,10 @@ import Testing
     @Test func itemsPutBackRegainTheirOriginalOrder() {
         var queue = ReadyQueue()
         for id in 1...6 as ClosedRange<UInt64> { queue.insert(Self.makeItem(id, 5, Int64(id))) }
-        let taken = [queue.popHead(), queue.popHead(), queue.popHead()].compactMap { $0 }
+        let taken = [queue.popNextItem(), queue.popNextItem(), queue.popNextItem()].compactMap { $0 }
         queue.insert(Self.makeItem(7, 5, 7))
         queue.putBack([taken[0], taken[2]])
-        #expect((0..<6).compactMap { _ in queue.popHead()?.id } == [1, 3, 4, 5, 6, 7].map(Sample.task))
+        #expect((0..<6).compactMap { _ in queue.popNextItem()?.id } == [1, 3, 4, 5, 6, 7].map(Sample.task))
     }
 
     @Test func itemInsertedLateIsOrderedByItsEnqueueTime() {
@@ -64,6 +64,6 @@ import Testing
         for id in [5, 6, 7] as [UInt64] { queue.insert(Self.makeItem(id, 5, Int64(id))) }
         queue.insert(Self.makeItem(1, 5, 1))
         queue.insert(Self.makeItem(2, 5, 6))
-        #expect((0..<5).compactMap { _ in queue.popHead()?.id } == [1, 5, 2, 6, 7].map(Sample.task))
+        #expect((0..<5).compactMap { _ in queue.popNextItem()?.id } == [1, 5, 2, 6, 7].map(Sample.task))
     }
 }

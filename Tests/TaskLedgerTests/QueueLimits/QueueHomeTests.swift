@@ -21,8 +21,8 @@ import Testing
         ) {
             home.install(
                 ["q": .init(rate: rate, concurrency: concurrency)],
-                ledgers: Dictionary(uniqueKeysWithValues: ledgers.map { (LedgerID($0), Term(term)) }),
-                listed: Set(listed.map { LedgerID($0) }), members: Set(members.map { Sample.node($0) }), at: now,
+                ledgerTerms: Dictionary(uniqueKeysWithValues: ledgers.map { (LedgerID($0), Term(term)) }),
+                listedLedgers: Set(listed.map { LedgerID($0) }), members: Set(members.map { Sample.node($0) }), at: now,
                 into: &responses)
         }
 
@@ -37,7 +37,7 @@ import Testing
                     leaseCounts: held.sorted { $0.key < $1.key }.map {
                         .init(ledger: LedgerID($0.key), count: $0.value)
                     }),
-                by: Sample.node(owner), at: now, into: &responses)
+                from: Sample.node(owner), at: now, into: &responses)
             return takeGrants()
         }
 
@@ -48,7 +48,7 @@ import Testing
 
         mutating func advanceAndServeWaiters(after milliseconds: Int64) -> [(owner: NodeID, credits: UInt32)] {
             now += .milliseconds(milliseconds)
-            home.serveAllWaiters(at: now, into: &responses)
+            home.respondToAllWaitingOwners(at: now, into: &responses)
             defer { responses = [] }
             return responses.map { ($0.owner, $0.grant.credits) }
         }
@@ -68,7 +68,7 @@ import Testing
         let end = Sample.instant(60_000)
         while let next = harness.home.nextDeadline, next < end {
             harness.now = max(next, harness.now + .microseconds(300))
-            harness.home.serveAllWaiters(at: harness.now, into: &harness.responses)
+            harness.home.respondToAllWaitingOwners(at: harness.now, into: &harness.responses)
             let served = recordGrants(harness.responses)
             harness.responses = []
             for response in served {
@@ -77,7 +77,7 @@ import Testing
                     CreditRequest(
                         queue: "q", view: 1, number: harness.lastRequestNumber, wanted: 1000, unused: 0, leaseCounts: []
                     ),
-                    by: response.owner, at: harness.now, into: &harness.responses)
+                    from: response.owner, at: harness.now, into: &harness.responses)
                 _ = recordGrants(harness.responses.filter { $0.grant.credits > 0 })
                 let more = harness.responses
                 harness.responses = []
@@ -87,7 +87,7 @@ import Testing
                         CreditRequest(
                             queue: "q", view: 1, number: harness.lastRequestNumber, wanted: 1000, unused: 0,
                             leaseCounts: []),
-                        by: again.owner, at: harness.now, into: &harness.responses)
+                        from: again.owner, at: harness.now, into: &harness.responses)
                 }
             }
         }
@@ -169,7 +169,8 @@ import Testing
 
     @Test func requestForAQueueHomedElsewhereReturnsNoHome() {
         var harness = Harness(rate: 1000)
-        harness.home.install([:], ledgers: [:], listed: [], members: [], at: harness.now, into: &harness.responses)
+        harness.home.install(
+            [:], ledgerTerms: [:], listedLedgers: [], members: [], at: harness.now, into: &harness.responses)
         #expect(harness.requestCredits("a", wanted: 1).map(\.shortage) == [.noHome])
     }
 
@@ -187,26 +188,29 @@ import Testing
         for _ in 0..<4 { _ = try harness.submit(Self.makeSpec()) }
         _ = try harness.submit(TaskOwnerTests.makeSpec())
         #expect(harness.owner.readyCount == 1)
-        let request = try #require(harness.owner.takeCreditRequests(spare: 3, at: harness.now).first)
+        let request = try #require(harness.owner.takeCreditRequests(spareCapacity: 3, at: harness.now).first)
         #expect(request.wanted == 3 && request.leaseCounts == [.init(ledger: Sample.ledger, count: 0)])
         #expect(
-            harness.owner.takeCreditRequests(spare: 3, at: harness.now).isEmpty, "the request waits for the response")
+            harness.owner.takeCreditRequests(spareCapacity: 3, at: harness.now).isEmpty,
+            "the request waits for the response")
         #expect(harness.runTurn().starts.count == 1, "the task of the other queue")
         harness.owner.receive(
-            CreditGrant(number: request.number, credits: 2), of: "q", number: request.number, sent: harness.now,
+            CreditGrant(number: request.number, credits: 2), forQueue: "q", requestNumber: request.number,
+            requestSentAt: harness.now,
             at: harness.now)
         #expect(harness.owner.readyCount == 4)
         let starts = harness.runTurn().starts
         #expect(starts.count == 2)
         #expect(harness.owner.readyCount == 0)
-        let next = try #require(harness.owner.takeCreditRequests(spare: 1, at: harness.now).first)
+        let next = try #require(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).first)
         #expect(next.wanted == 1 && next.leaseCounts.first?.count == 2 && next.number > request.number)
         // The end of a lease is reported even while the previous credit request is still in flight.
         harness.reportOutcome(starts[0].attempt, .completed([]))
-        let reported = try #require(harness.owner.takeCreditRequests(spare: 0, at: harness.now).first)
+        let reported = try #require(harness.owner.takeCreditRequests(spareCapacity: 0, at: harness.now).first)
         #expect(reported.leaseCounts.first?.count == 1 && reported.wanted == 0)
         harness.owner.receive(
-            CreditGrant(number: next.number, credits: 1), of: "q", number: next.number, sent: harness.now,
+            CreditGrant(number: next.number, credits: 1), forQueue: "q", requestNumber: next.number,
+            requestSentAt: harness.now,
             at: harness.now)
         #expect(harness.owner.readyCount == 0, "a grant for an earlier claim is void")
     }
@@ -216,9 +220,10 @@ import Testing
         harness.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         _ = try harness.submit(Self.makeSpec())
         func acquireCredit(_ harness: OwnerHarness) throws -> CreditRequest {
-            let request = try #require(harness.owner.takeCreditRequests(spare: 1, at: harness.now).first)
+            let request = try #require(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).first)
             harness.owner.receive(
-                CreditGrant(number: request.number, credits: 1), of: "q", number: request.number, sent: harness.now,
+                CreditGrant(number: request.number, credits: 1), forQueue: "q", requestNumber: request.number,
+                requestSentAt: harness.now,
                 at: harness.now)
             return request
         }
@@ -236,21 +241,23 @@ import Testing
         let harness = OwnerHarness(slots: 4)
         harness.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         let id = try harness.submit(Self.makeSpec())[0]
-        let request = try #require(harness.owner.takeCreditRequests(spare: 1, at: harness.now).first)
-        harness.owner.receive(nil, of: "q", number: request.number, sent: harness.now, at: harness.now)
+        let request = try #require(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).first)
+        harness.owner.receive(
+            nil, forQueue: "q", requestNumber: request.number, requestSentAt: harness.now, at: harness.now)
         #expect(harness.owner.waitCause(of: try #require(harness.task(id)), at: harness.now) == .queueLimited(.noHome))
-        #expect(harness.owner.takeCreditRequests(spare: 1, at: harness.now).isEmpty)
+        #expect(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).isEmpty)
         harness.now += Limits.creditRetryDelay
-        #expect(harness.owner.takeCreditRequests(spare: 1, at: harness.now).count == 1)
+        #expect(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).count == 1)
     }
 
     @Test func taskWaitingForACreditReportsTheRateLimit() throws {
         let harness = OwnerHarness(slots: 4)
         harness.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         let ids = try harness.submit(Self.makeSpec()) + harness.submit(Self.makeSpec())
-        let request = try #require(harness.owner.takeCreditRequests(spare: 2, at: harness.now).first)
+        let request = try #require(harness.owner.takeCreditRequests(spareCapacity: 2, at: harness.now).first)
         harness.owner.receive(
-            CreditGrant(number: request.number, credits: 1), of: "q", number: request.number, sent: harness.now,
+            CreditGrant(number: request.number, credits: 1), forQueue: "q", requestNumber: request.number,
+            requestSentAt: harness.now,
             at: harness.now)
         #expect(harness.runTurn().starts.count == 1)
         #expect(
@@ -262,9 +269,10 @@ import Testing
         harness.owner.setQueueRules(["q": QueueRules(hasRate: true)])
         for _ in 0..<6 { _ = try harness.submit(Self.makeSpec()) }
         #expect(harness.grantToThief(4).isEmpty)
-        let request = try #require(harness.owner.takeCreditRequests(spare: 4, at: harness.now).first)
+        let request = try #require(harness.owner.takeCreditRequests(spareCapacity: 4, at: harness.now).first)
         harness.owner.receive(
-            CreditGrant(number: request.number, credits: 2), of: "q", number: request.number, sent: harness.now,
+            CreditGrant(number: request.number, credits: 2), forQueue: "q", requestNumber: request.number,
+            requestSentAt: harness.now,
             at: harness.now)
         #expect(harness.grantToThief(4).count == 2)
         #expect(harness.runTurn().starts.isEmpty)

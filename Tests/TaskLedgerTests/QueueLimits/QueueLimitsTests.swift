@@ -10,7 +10,7 @@ import Testing
     private func makeLimitsWithPendingRequest() -> QueueLimits {
         var limits = QueueLimits()
         limits.rules = ["q": QueueRules(hasRate: true), "free": QueueRules()]
-        #expect(limits.invalidateCredits() == ["q"])
+        #expect(limits.invalidateCreditsReturningLimitedQueues() == ["q"])
         #expect(limits.makeCreditRequest(count: 2, forQueue: "q", at: now)?.number == 1)
         #expect(limits.makeCreditRequest(count: 2, forQueue: "q", at: now) == nil, "the request waits for the response")
         return limits
@@ -18,24 +18,26 @@ import Testing
 
     @Test func usingTheLastCreditReportsARateShortage() {
         var limits = makeLimitsWithPendingRequest()
-        _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
-        #expect([limits.useCredit("q"), limits.useCredit("q")] == [false, true])
-        limits.updateStarvation("q", hasReady: true)
+        _ = limits.applyGrantIfCurrent(grant, forQueue: "q", requestNumber: 1, requestSentAt: now, at: now)
+        #expect(
+            [limits.consumeCreditAndReturnIfLast(forQueue: "q"), limits.consumeCreditAndReturnIfLast(forQueue: "q")]
+                == [false, true])
+        limits.refreshCreditStarvation(ofQueue: "q", hasReadyTasks: true)
         #expect(limits.creditShortage(ofQueue: "q") == .rate)
     }
 
     @Test func expiredCreditsAreReturnedAsUnused() {
         var limits = makeLimitsWithPendingRequest()
-        _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
-        #expect(limits.expireCredits(at: now) == [])
-        #expect(limits.expireCredits(at: now + Limits.creditLifetime) == ["q"])
+        _ = limits.applyGrantIfCurrent(grant, forQueue: "q", requestNumber: 1, requestSentAt: now, at: now)
+        #expect(limits.expireCreditsReturningQueues(at: now) == [])
+        #expect(limits.expireCreditsReturningQueues(at: now + Limits.creditLifetime) == ["q"])
         #expect(limits.makeCreditRequest(count: 0, forQueue: "q", at: now + Limits.creditLifetime)?.unused == 2)
     }
 
     @Test func grantForARequestFromAnEarlierViewIsIgnored() {
         var limits = makeLimitsWithPendingRequest()
-        _ = limits.invalidateCredits()
-        _ = limits.acceptGrant(grant, of: "q", number: 1, sent: now, at: now)
-        #expect(limits.lacksCredits("q"))
+        _ = limits.invalidateCreditsReturningLimitedQueues()
+        _ = limits.applyGrantIfCurrent(grant, forQueue: "q", requestNumber: 1, requestSentAt: now, at: now)
+        #expect(limits.lacksCredits(queue: "q"))
     }
 }

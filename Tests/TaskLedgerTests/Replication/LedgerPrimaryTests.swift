@@ -41,14 +41,14 @@ import Testing
 
     mutating func flushPrimary(_ isLinked: (NodeName) -> Bool = { _ in true }) {
         var parts = 1
-        primary.replicateNewEntries(isLinked: isLinked, parts: &parts, into: &effects)
+        primary.replicateNewEntries(isConnected: isLinked, copyChunkBudget: &parts, into: &effects)
     }
 
     private mutating func deliverReply(
         _ holder: StoreHolder, _ epoch: UInt32, _ handle: (inout Replica) -> ReplicaReply
     ) {
         let reply = handle(&replicas[holder.name, default: Replica(id: Sample.ledger)])
-        _ = primary.handle(reply, from: holder.name, epoch: epoch, at: .zero, into: &effects)
+        _ = primary.handleReply(reply, from: holder.name, epoch: epoch, at: .zero, into: &effects)
     }
 
     @Test mutating func entriesCommitImmediatelyWithoutBackups() {
@@ -135,10 +135,10 @@ import Testing
         primary.install(viewNumber: 5, backups: [Self.b])
         primary.addLearner(Self.a)
         flushPrimary { $0 == Self.a.name }
-        _ = primary.handle(
+        _ = primary.handleReply(
             .mismatch(last: Sample.position(1, 2), tail: [], isComplete: true), from: Self.a.name, epoch: 1, at: .zero,
             into: &effects)
-        primary.retryPromotions(into: &effects)
+        primary.retryLearnerPromotions(into: &effects)
         #expect(!effects.contains { if case .requestPromotion = $0 { true } else { false } })
         replicas[Self.a.name] = Replica(LedgerCopyTests.makeCopy([Sample.entry(1, 1), Sample.entry(1, 2)]))
         effects = []
@@ -167,7 +167,7 @@ import Testing
         flushPrimary()
         effects = []
         primary.handleLinkDown(Self.a.name, at: .zero)
-        _ = primary.handle(.held(Sample.position(1, 1)), from: Self.a.name, epoch: 0, at: .zero, into: &effects)
+        _ = primary.handleReply(.held(Sample.position(1, 1)), from: Self.a.name, epoch: 0, at: .zero, into: &effects)
         #expect(primary.commitWithInstantSync() == [])
         _ = exchangeMessages(with: [Self.a.name])
         #expect(primary.commitWithInstantSync() == [1])
@@ -219,7 +219,7 @@ import Testing
         appendEntries(2)
         flushPrimary()
         let tail = [Sample.entry(7, 9)]
-        let action = primary.handle(
+        let action = primary.handleReply(
             .mismatch(last: Sample.position(7, 9), tail: tail, isComplete: true), from: Self.a.name, epoch: 0,
             at: .zero,
             into: &effects)
@@ -240,7 +240,8 @@ import Testing
                 Issue.record("\(effects)")
                 return
             }
-            let action = primary.handle(.sealed(Term(term)), from: Self.a.name, epoch: epoch, at: .zero, into: &effects)
+            let action = primary.handleReply(
+                .sealed(Term(term)), from: Self.a.name, epoch: epoch, at: .zero, into: &effects)
             if case .sealed(Term(2)) = action { #expect(isSealed) } else { #expect(!isSealed) }
         }
     }
@@ -254,10 +255,10 @@ import Testing
         primary.handleLinkDown(Self.b.name, at: .zero)
         effects = []
         let deadline = Instant.zero + Limits.replicaTimeout
-        primary.checkFollowerTimeouts(at: deadline, isLinked: { _ in false }, into: &effects)
+        primary.enforceFollowerTimeouts(at: deadline, isConnected: { _ in false }, into: &effects)
         #expect(effects.count == 1, "only the request is repeated: \(effects)")
         effects = []
-        primary.checkFollowerTimeouts(at: deadline + .nanoseconds(1), isLinked: { _ in false }, into: &effects)
+        primary.enforceFollowerTimeouts(at: deadline + .nanoseconds(1), isConnected: { _ in false }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
         #expect(effects.contains { if case .promotionFailed(_, _, Self.b, view: 2) = $0 { true } else { false } })
         appendEntries()
@@ -274,30 +275,30 @@ import Testing
         effects = []
         let late = Instant.zero + Limits.replicaTimeout + .nanoseconds(1)
         for now in [.zero, late, late] {
-            primary.checkFollowerTimeouts(at: now, isLinked: { _ in true }, into: &effects)
+            primary.enforceFollowerTimeouts(at: now, isConnected: { _ in true }, into: &effects)
             #expect(effects.isEmpty, "\(effects)")
         }
-        primary.checkFollowerTimeouts(at: late, isLinked: { _ in true }, into: &effects)
+        primary.enforceFollowerTimeouts(at: late, isConnected: { _ in true }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
     }
 
     @Test mutating func primaryIsIdleOnlyWhenAllFollowersAreCaughtUp() {
         let isLinked: (NodeName) -> Bool = { $0 == Self.a.name }
-        #expect(primary.isIdle(isLinked: isLinked))
+        #expect(primary.isIdle(isConnected: isLinked))
         primary.install(viewNumber: 2, backups: [Self.a])
-        #expect(!primary.isIdle(isLinked: isLinked), "the replica's position is unknown")
+        #expect(!primary.isIdle(isConnected: isLinked), "the replica's position is unknown")
         _ = exchangeMessages(with: [Self.a.name])
         _ = primary.commitWithInstantSync()
-        #expect(primary.isIdle(isLinked: isLinked))
+        #expect(primary.isIdle(isConnected: isLinked))
         #expect(!primary.isIdle { _ in false }, "a lost link must be detected")
         appendEntries()
-        #expect(!primary.isIdle(isLinked: isLinked))
+        #expect(!primary.isIdle(isConnected: isLinked))
         _ = exchangeMessages(with: [Self.a.name])
-        #expect(!primary.isIdle(isLinked: isLinked), "an effect is waiting for the commit")
+        #expect(!primary.isIdle(isConnected: isLinked), "an effect is waiting for the commit")
         _ = primary.commitWithInstantSync()
-        #expect(primary.isIdle(isLinked: isLinked))
+        #expect(primary.isIdle(isConnected: isLinked))
         primary.addLearner(Self.b)
-        #expect(!primary.isIdle(isLinked: isLinked))
+        #expect(!primary.isIdle(isConnected: isLinked))
     }
 
     @Test mutating func congestionClearsWhenEntriesCommit() {
@@ -363,11 +364,11 @@ extension LedgerPrimaryTests {
         }
         #expect(unreachableReportCount(inView: 2) == 1)
         primary.install(viewNumber: 3, backups: [Self.a])
-        primary.checkFollowerTimeouts(at: .zero, isLinked: { _ in true }, into: &effects)
+        primary.enforceFollowerTimeouts(at: .zero, isConnected: { _ in true }, into: &effects)
         #expect(unreachableReportCount(inView: 3) == 1)
         effects = []
         _ = exchangeMessages(with: [Self.a.name])
-        primary.checkFollowerTimeouts(at: .zero, isLinked: { _ in true }, into: &effects)
+        primary.enforceFollowerTimeouts(at: .zero, isConnected: { _ in true }, into: &effects)
         #expect(unreachableReportCount(inView: 3) == 0, "the replica has caught up")
     }
 }

@@ -38,7 +38,8 @@ import Testing
         var orphan = OrphanedCopy()
         var tails: [[LedgerEntry]] = []
         while !orphan.isDone {
-            let items = orphan.nextItems(of: copy, tasks: limit, within: .unlimited, at: Sample.timestamp)
+            let items = orphan.nextItemsToOffer(
+                from: copy, scanningAtMost: limit, within: .unlimited, at: Sample.timestamp)
             #expect(items.count <= limit)
             if !items.isEmpty {
                 tails.append(items.flatMap(\.events).map { LedgerEntry(position: copy.last, event: $0) })
@@ -52,7 +53,7 @@ import Testing
         for _ in 0..<2 {
             for tail in Self.adoptionBatches(of: Self.makeCopyWithMixedTasks(), tasks: perStep) {
                 harness.owner.adoptDivergedEntries(
-                    tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+                    tail, into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
                 harness.commitPendingEntries()
             }
         }
@@ -81,7 +82,7 @@ import Testing
         first.install(view: 2, shards: KeyedSubmissionTests.allShards)
         for tail in tails {
             first.owner.adoptDivergedEntries(
-                tail, into: Sample.ledger, from: Self.origin, at: first.now, effects: &first.effects)
+                tail, into: Sample.ledger, orphanOrigin: Self.origin, at: first.now, effects: &first.effects)
         }
         #expect(first.owner.unfinishedCount == 40)
         let keys = try #require(first.copy(of: Sample.ledger)).state.keys
@@ -93,12 +94,12 @@ import Testing
             second.owner.adoptDivergedEntries(
                 [LedgerEntry(position: copy.last, event: .keysBound(moved))]
                     + tails.flatMap(\.self).filter { $0.event.task == record.id },
-                into: Sample.ledger, from: Self.origin, at: second.now, effects: &second.effects)
+                into: Sample.ledger, orphanOrigin: Self.origin, at: second.now, effects: &second.effects)
             #expect(second.owner.unfinishedCount == 0, "\(record.id) is adopted twice")
             // The ledger that adopted the task is lost too, so the task must be adopted again.
             second.owner.adoptDivergedEntries(
                 tails.flatMap(\.self).filter { $0.event.task == record.id }, into: Sample.ledger,
-                from: (Sample.ledger, Sample.timestamp), at: second.now, effects: &second.effects)
+                orphanOrigin: (Sample.ledger, Sample.timestamp), at: second.now, effects: &second.effects)
             #expect(second.owner.unfinishedCount == 1, "\(record.id) is lost")
         }
     }
@@ -118,7 +119,7 @@ import Testing
         let tail = [evicted, missed].map { LedgerEntry(position: Sample.position(1, 9), event: acceptedEvent($0)) }
         func offerTail(to harness: OwnerHarness) {
             harness.owner.adoptDivergedEntries(
-                tail, into: Sample.ledger, from: (Sample.ledger, Sample.timestamp), at: harness.now,
+                tail, into: Sample.ledger, orphanOrigin: (Sample.ledger, Sample.timestamp), at: harness.now,
                 effects: &harness.effects)
         }
         var copy = LedgerCopy(id: Sample.ledger)
@@ -168,8 +169,9 @@ import Testing
         _ = try harness.submitKeyed(Self.keyedSpec("b"), id: Sample.task(2))
         let acceptances = Self.makeWorkflow(10, key: "c")
         _ = try harness.owner.submit(
-            acceptances.map(\.spec), ids: acceptances.map(\.id), isResend: [false, false, false], home: Sample.ledger,
-            request: 1, at: harness.now)
+            acceptances.map(\.spec), ids: acceptances.map(\.id), isResend: [false, false, false],
+            homeLedger: Sample.ledger,
+            requestID: 1, at: harness.now)
         let others = try harness.submit(TaskSpec(type: "t"))
         let other = try #require(others.first)
         let deposedCopy = harness.stepDown()
@@ -202,7 +204,8 @@ import Testing
             _ = copy.append(.accepted(Sample.acceptance(number, Self.keyedSpec(key))), in: Term(1))
         }
         let firing = TaskSpec(type: "t").makeSpec(
-            forFiring: Firing(schedule: "nightly", version: 3, time: Timestamp(milliseconds: 1000)), delay: 0)
+            forFiring: Firing(schedule: "nightly", version: 3, time: Timestamp(milliseconds: 1000)),
+            delayMilliseconds: 0)
         _ = copy.append(.accepted(Sample.acceptance(5, firing)), in: Term(1))
         _ = copy.append(.acceptedTogether(Self.makeWorkflow(10, key: "d")), in: Term(1))
         let token = FencingToken(run: 1, term: Term(1), attempt: 1)
@@ -216,20 +219,21 @@ import Testing
             ledger: ledger, term: Term(2), backups: [], isHome: true, shards: KeyedSubmissionTests.allShards)
         _ = harness.owner.install(
             viewNumber: 2, roles: [role], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp,
-            copies: { LedgerCopy(id: $0) }, into: &harness.effects)
+            takeReplica: { LedgerCopy(id: $0) }, into: &harness.effects)
         for (number, key) in [(21, "a"), (22, "b"), (24, "d")] as [(UInt64, String)] {
             _ = try harness.owner.submit(
-                [Self.keyedSpec(key)], ids: [Sample.task(number)], isResend: [false], home: ledger, request: 1,
+                [Self.keyedSpec(key)], ids: [Sample.task(number)], isResend: [false], homeLedger: ledger, requestID: 1,
                 at: harness.now
             )
         }
-        _ = try harness.owner.fire(
-            firing, id: Sample.task(25), overlap: .queue, home: ledger, request: 1, at: harness.now,
+        _ = try harness.owner.fireSchedule(
+            taskSpec: firing, taskID: Sample.task(25), overlapPolicy: .queue, homeLedger: ledger, requestID: 1,
+            at: harness.now,
             timestamp: Sample.timestamp,
             into: &harness.effects)
         for tail in Self.adoptionBatches(of: copy, tasks: 100) {
             harness.owner.adoptDivergedEntries(
-                tail, into: ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+                tail, into: ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
         }
         #expect(
             harness.status(Sample.task(25)) == .pending && harness.status(Sample.task(5)) == nil,
@@ -240,11 +244,11 @@ import Testing
             harness.owner.task(Sample.task(2))?.result == .inline([7]),
             "the task has finished, and a client may request its outcome")
         #expect(harness.status(Sample.task(3)) == .pending, "there is no other one")
-        harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microseconds: 1)
+        harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microsecondsSince1970: 1)
         #expect(harness.status(Sample.task(11)) == .cancelled && harness.status(Sample.task(12)) == .cancelled)
         let again = try harness.owner.submit(
             ["a", "b", "c", "d"].map(Self.keyedSpec), ids: (31...34).map { Sample.task($0) },
-            isResend: [false, false, false, false], home: ledger, request: 1, at: harness.now)
+            isResend: [false, false, false, false], homeLedger: ledger, requestID: 1, at: harness.now)
         #expect(again == [21, 22, 3, 24].map { .repeated(Sample.task($0)) })
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
@@ -259,7 +263,7 @@ import Testing
         _ = copy.append(.accepted(acceptance), in: Term(1))
         for tail in Self.adoptionBatches(of: copy, tasks: 100) {
             harness.owner.adoptDivergedEntries(
-                tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+                tail, into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
         }
         #expect(harness.status(Sample.task(2)) == .pending)
         #expect(try harness.submitKeyed(Self.keyedSpec("a"), id: Sample.task(3)) == [.repeated(Sample.task(2))])
@@ -281,7 +285,7 @@ import Testing
         let harness = OwnerHarness()
         for tail in Self.adoptionBatches(of: copy, tasks: 9) {
             harness.owner.adoptDivergedEntries(
-                tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+                tail, into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
         }
         let task = harness.owner.task(Sample.task(1))
         #expect(task?.status == .pending && task?.interruptions == 4 && task?.isSuspectedPoison == true)
@@ -308,7 +312,7 @@ import Testing
         var orphan = OrphanedCopy()
         var items: [OrphanedCopy.Item] = []
         while !orphan.isDone {
-            items += orphan.nextItems(of: copy, tasks: 500, within: .unlimited, at: Sample.timestamp)
+            items += orphan.nextItemsToOffer(from: copy, scanningAtMost: 500, within: .unlimited, at: Sample.timestamp)
         }
         #expect(
             items.map(\.events.count) == [119, 1], "the workflow with its 118 outcomes, and one standalone outcome")
@@ -316,7 +320,7 @@ import Testing
         let harness = OwnerHarness()
         let tail = items[0].events.map { LedgerEntry(position: copy.last, event: $0) }
         harness.owner.adoptDivergedEntries(
-            tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+            tail, into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
         #expect(harness.status(Sample.task(11)) == .pending)
         #expect((12..<130 as Range<UInt64>).allSatisfy { harness.status(Sample.task($0))?.isFinal == true })
         #expect(harness.status(Sample.task(12)) == .completed)
@@ -343,7 +347,7 @@ import Testing
         let harness = OwnerHarness()
         for tail in Self.adoptionBatches(of: copy, tasks: 2) {
             harness.owner.adoptDivergedEntries(
-                tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+                tail, into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
         }
         #expect([10, 11, 12].map { harness.status(Sample.task($0)) } == [.blocked, .completed, .pending])
         #expect([20, 21, 22].allSatisfy { harness.status(Sample.task($0)) == nil })
@@ -362,7 +366,7 @@ import Testing
         #expect(tails.count == 1, "the callback delivery moves with its task")
         for tail in tails {
             harness.owner.adoptDivergedEntries(
-                tail, into: Sample.ledger, from: Self.origin, at: harness.now, effects: &harness.effects)
+                tail, into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
         }
         let starts = (WebhookTests.runTurn(harness) + WebhookTests.runTurn(harness)).map(\.attempt.id)
         #expect(starts == (isDelivered ? [] : [delivery.attempt.id]))
@@ -386,8 +390,9 @@ import Testing
         #expect(starts.isEmpty && harness.owner.ownReadyCount == 0)
         func grantedTypes(_ types: Set<String>) -> [String] {
             _ = harness.owner.grantTasks(
-                to: Sample.thief, slots: 64, limit: 10, minimumPriority: .low, bytes: 1 << 20, at: harness.now,
-                timestamp: Sample.timestamp, serves: types.contains)
+                to: Sample.thief, thiefSlotCount: 64, maxTasks: 10, minimumPriority: .low, maxBytes: 1 << 20,
+                at: harness.now,
+                timestamp: Sample.timestamp, canRunType: types.contains)
             harness.commitPendingEntries()
             defer { harness.effects = [] }
             return harness.effects.flatMap { effect -> [String] in

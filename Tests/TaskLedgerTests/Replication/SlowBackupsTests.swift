@@ -20,7 +20,8 @@ import Testing
         for latency in latencies {
             now += .seconds(1)
             slow.recordResponse(
-                name, after: .milliseconds(latency), roundTripAllowance: .milliseconds(roundTripMilliseconds), at: now)
+                from: name, after: .milliseconds(latency), roundTripAllowance: .milliseconds(roundTripMilliseconds),
+                at: now)
         }
         #expect(slow.isMarkedSlow(name, at: now) == isSlow)
         #expect(!slow.isMarkedSlow(name, at: now + Limits.slowBackupCooldown))
@@ -28,12 +29,13 @@ import Testing
 
     @Test func backupsAreNotMarkedSlowWhileTheLocalDiskIsSlow() {
         var slow = SlowBackups()
-        slow.suspendIfLocalDiskIsSlow(durable: 7, isWaiting: true, at: .zero)
-        slow.suspendIfLocalDiskIsSlow(
-            durable: 7, isWaiting: true, at: Instant.zero + Limits.slowResponseThreshold + .milliseconds(1))
+        slow.pauseDetectionIfLocalDiskIsSlow(durableSequence: 7, hasUnsyncedEntries: true, at: .zero)
+        slow.pauseDetectionIfLocalDiskIsSlow(
+            durableSequence: 7, hasUnsyncedEntries: true,
+            at: Instant.zero + Limits.slowResponseThreshold + .milliseconds(1))
         func isSlowAfterSlowResponses(at now: Instant) -> Bool {
             for _ in 0..<Limits.slowResponseCount {
-                slow.recordResponse(name, after: .seconds(1), roundTripAllowance: .zero, at: now)
+                slow.recordResponse(from: name, after: .seconds(1), roundTripAllowance: .zero, at: now)
             }
             return slow.isMarkedSlow(name, at: now)
         }
@@ -46,12 +48,13 @@ import Testing
         let harness = OwnerHarness(backups: [candidates[0]])
         for _ in 0..<Limits.slowResponseCount {
             harness.owner.ledgers[0].primary.slowBackups.recordResponse(
-                candidates[0].name, after: .seconds(1), roundTripAllowance: .zero, at: harness.now)
+                from: candidates[0].name, after: .seconds(1), roundTripAllowance: .zero, at: harness.now)
         }
         func runMaintenance() -> [ReplicationEffect] {
             var effects: [OwnerEffect] = []
             harness.owner.performMaintenance(
-                candidates: candidates, copies: 2, at: harness.now, isLinked: { _ in true }, into: &effects)
+                replicaCandidates: candidates, targetCopyCount: 2, at: harness.now, isLinked: { _ in true },
+                into: &effects)
             return effects.compactMap { if case .replicate(let effect) = $0 { effect } else { nil } }
         }
         #expect(runMaintenance().isEmpty)

@@ -67,6 +67,6 @@ extension Replica {
 
     mutating func seal(_ term: Term) {
         var records: [JournalRecord] = []
-        sealTerm(term, into: &records)
+        sealTerms(below: term, into: &records)
     }
 }

@@ -123,7 +123,9 @@ struct DetachedResultTests {
             late, .completed(.detached(Self.makeDetachedResult([Self.thirdHolder]))), from: Sample.thief)
         #expect(harness.owner.inspector.detachedResults.first?.result == Self.makeDetachedResult())
         let record = try #require(harness.task(id.task))
-        #expect(record.resultRetentionNeed(of: late.token, by: Self.thirdHolder, isSettled: true) == .obsolete)
+        #expect(
+            record.resultRetentionNeed(forAttempt: late.token, storedBy: Self.thirdHolder, isOutcomeCommitted: true)
+                == .obsolete)
     }
 
     /// Tests the owner's response when a holder checks whether its result file is still needed.
@@ -147,7 +149,9 @@ struct DetachedResultTests {
             (waiting, earlier, Self.firstHolder, true, .obsolete),
         ]
         for (number, row) in rows.enumerated() {
-            #expect(row.0.resultRetentionNeed(of: row.1, by: row.2, isSettled: row.isSettled) == row.4, "row \(number)")
+            #expect(
+                row.0.resultRetentionNeed(forAttempt: row.1, storedBy: row.2, isOutcomeCommitted: row.isSettled)
+                    == row.4, "row \(number)")
         }
     }
 }

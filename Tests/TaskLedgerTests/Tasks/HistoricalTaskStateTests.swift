@@ -40,7 +40,7 @@ import Testing
         for step in 1...steps {
             let now = Int64(step) * 10
             if let due = record.due, due <= Sample.instant(now) {
-                record.markDue()
+                record.markPendingIfScheduled()
                 // If two states share a timestamp, the lookup returns the later state.
                 if due < Sample.instant(now) { past.append((at: wallClock(due), currentState(of: record))) }
             }
@@ -89,7 +89,7 @@ import Testing
         let (record, past) = Self.randomLifecycle(seed: seed, steps: 24)
         #expect(record.history.truncatedCount == 0)
         for (time, expected) in past {
-            let lookup = record.state(at: time, wallClock: Self.wallClock)
+            let lookup = record.historicalState(at: time, toWallClock: Self.wallClock)
             #expect(lookup == .found(expected), "seed \(seed) at \(time.milliseconds)")
         }
     }
@@ -100,7 +100,7 @@ import Testing
         #expect(record.history.truncatedCount > 0)
         var foundCount = 0
         for (time, expected) in past {
-            switch record.state(at: time, wallClock: Self.wallClock) {
+            switch record.historicalState(at: time, toWallClock: Self.wallClock) {
             case .found(let state):
                 foundCount += 1
                 #expect(state.status == expected.status && state.run == expected.run)
@@ -121,7 +121,7 @@ import Testing
             Acceptance(id: Self.id, spec: TaskSpec(type: "t"), enqueuedAt: .zero, due: nil, expires: nil))
         var latest: Int64 = 0
         for step in 1...20 {
-            if record.due != nil { record.markDue() }
+            if record.due != nil { record.markPendingIfScheduled() }
             // Each step has its own clock offset, as if the owner changed every time.
             let now = Int64(step) * 10 + Int64.random(in: -80...80, using: &random)
             latest = max(latest, now)
@@ -133,11 +133,11 @@ import Testing
             present.status = .pending
             present.due = nil
         }
-        #expect(record.state(at: time, wallClock: Self.wallClock) == .found(present), "seed \(seed)")
+        #expect(record.historicalState(at: time, toWallClock: Self.wallClock) == .found(present), "seed \(seed)")
     }
 
     @Test func lookupBeforeAcceptanceReturnsNotAccepted() {
         let record = TaskRecord(Sample.acceptance(1))
-        #expect(record.state(at: Self.timestamp(-1), wallClock: Self.wallClock) == .notAccepted)
+        #expect(record.historicalState(at: Self.timestamp(-1), toWallClock: Self.wallClock) == .notAccepted)
     }
 }

@@ -21,7 +21,7 @@ import Testing
         var record = TaskRecord(Sample.acceptance(1))
         for event in events {
             record.apply(event)
-            record.markDue()
+            record.markPendingIfScheduled()
         }
         return record.transitions(acceptedBy: Sample.me.name).map { transition in
             "\(transition.kind.rawValue) \(transition.node?.rawValue ?? "-") \(transition.run)/"
@@ -92,7 +92,7 @@ import Testing
             record.apply(
                 .rescheduled(
                     Self.id, Sample.token(attempt), Sample.failure, due: .zero, at: Self.timestamp(Int64(attempt))))
-            record.markDue()
+            record.markPendingIfScheduled()
         }
         #expect(record.history.steps.count == Limits.historySteps)
         #expect(record.history.truncatedCount == 5)

@@ -104,7 +104,7 @@ import Testing
         var record = Self.makeRecord(.pending)
         record.apply(.leased(Self.id, Sample.lease(1)))
         record.apply(.rescheduled(Self.id, Sample.token(1), Sample.failure, due: .zero, at: Sample.timestamp))
-        record.markDue()
+        record.markPendingIfScheduled()
         record.apply(.leased(Self.id, Sample.lease(2)))
         record.apply(.interrupted(Self.id, Sample.token(2), isBlamed: false, at: Sample.timestamp))
         record.apply(.leased(Self.id, Sample.lease(3)))

@@ -26,17 +26,17 @@ import Testing
             (observations(alive: "a", Self.goneNode("b"), observedNode(member("c", generation: 2, disk: 1))), false),
         ]
         for (index, (observed, mayForce)) in cases.enumerated() {
-            #expect(ViewPlanner.mayForceView(after: Self.view, observed) == mayForce, "case \(index)")
+            #expect(ViewPlanner.mayForceView(after: Self.view, given: observed) == mayForce, "case \(index)")
         }
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a")])
         #expect(
-            !ViewPlanner.mayForceView(after: two, observations(alive: "a", Self.goneNode("b"))),
+            !ViewPlanner.mayForceView(after: two, given: observations(alive: "a", Self.goneNode("b"))),
             "two voters follow different rules")
     }
 
     @Test func forcedViewKeepsLedgersWhoseReplicasMayReturn() throws {
         let observed = observations(alive: "a", Self.goneNode("b"), Self.goneNode("c"))
-        let forced = try #require(ViewPlanner.forcedView(after: Self.view, observed, salt: 2))
+        let forced = try #require(ViewPlanner.forcedView(after: Self.view, given: observed, randomSalt: 2))
         let jump: UInt64 = 1_000_002
         #expect(forced.number == 5 + jump)
         #expect(forced.ledgerSummary == "L1.\(4 + jump) a L2.\(1 + jump) b+c L3.\(1 + jump) c+b L4.\(1 + jump) a")
@@ -48,21 +48,22 @@ import Testing
     @Test func operatorRecoveryMarksLedgersWithoutALiveReplicaAsLost() throws {
         // Node b is only suspected, but still counts as missing.
         let observed = observations(alive: "a", observedNode(member("b"), .suspect))
-        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, observed, salt: 0))
+        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, given: observed, randomSalt: 0))
         #expect(forced.ledgerSummary == "L1.1000004 a L4.1000001 a")
         #expect(forced.losses.map(\.ledger) == [LedgerID(2), LedgerID(3)])
         #expect(forced.losses.allSatisfy { $0.view == forced.number })
         #expect(forced.memberSummary == "a" && forced.shards.allSatisfy { [LedgerID(1), LedgerID(4)].contains($0) })
         try forced.validate(after: Self.view)
-        #expect(ViewPlanner.nextView(after: forced, observed) == nil)
+        #expect(ViewPlanner.nextView(after: forced, given: observed) == nil)
     }
 
     /// A new ledger may restart a task that a lost ledger had started, and the new attempt must have the greater
     /// fencing token.
     @Test func ledgerCreatedAfterRecoveryStartsAtTheViewNumberAsItsTerm() throws {
-        var view = try #require(ViewPlanner.recoveryView(after: Self.view, observations(alive: "a"), salt: 0))
+        var view = try #require(
+            ViewPlanner.recoveryView(after: Self.view, given: observations(alive: "a"), randomSalt: 0))
         for _ in 0..<3 where !view.ledgers.contains(where: { $0.founder == member("c").replica }) {
-            view = try #require(ViewPlanner.nextView(after: view, observations(alive: "ac")))
+            view = try #require(ViewPlanner.nextView(after: view, given: observations(alive: "ac")))
         }
         let new = try #require(view.ledgers.first { $0.founder == member("c").replica })
         #expect(new.term == Term(view.number))
@@ -76,10 +77,10 @@ import Testing
             ReplicaPosition(ledger: LedgerID(2), replica: member("c").replica, term: Term(1), sequence: 9),
             ReplicaPosition(ledger: LedgerID(2), replica: member("b").replica, term: Term(1), sequence: 8),
         ]
-        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, observed, salt: 0))
+        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, given: observed, randomSalt: 0))
         let primaries = forced.ledgers.map { "\($0.id) \($0.primary.name)" }
         #expect(primaries.prefix(2) == ["L1 b", "L2 c"])
-        let wanted = ViewPlanner.replicasToQueryBeforeForcing(Self.view, observed)
+        let wanted = ViewPlanner.replicasToQueryBeforeForcingView(after: Self.view, given: observed)
         #expect(Set(wanted.map(\.ledger)) == [LedgerID(2), LedgerID(3)])
         try forced.validate(after: Self.view)
     }
@@ -89,14 +90,14 @@ import Testing
         observed.positions = [
             ReplicaPosition(ledger: LedgerID(1), replica: member("b").replica, term: Term(9), sequence: 9)
         ]
-        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, observed, salt: 0))
+        let forced = try #require(ViewPlanner.recoveryView(after: Self.view, given: observed, randomSalt: 0))
         #expect(forced.ledgers[0].primary == member("a").replica && forced.ledgers[0].term == Term(1_000_004))
     }
 
     @Test func forcedViewNumberDependsOnTheSalt() throws {
         let observed = observations(alive: "a")
         let numbers = try [0, 1, 499_999, 500_000].map {
-            try #require(ViewPlanner.recoveryView(after: Self.view, observed, salt: $0)).number
+            try #require(ViewPlanner.recoveryView(after: Self.view, given: observed, randomSalt: $0)).number
         }
         #expect(numbers == [1_000_005, 1_000_006, 1_500_004, 1_000_005])
     }
@@ -112,7 +113,8 @@ import Testing
     ]
 
     @Test(arguments: illegal.indices) func invalidForcedViewIsRejected(index: Int) throws {
-        var view = try #require(ViewPlanner.recoveryView(after: Self.view, observations(alive: "ac"), salt: 0))
+        var view = try #require(
+            ViewPlanner.recoveryView(after: Self.view, given: observations(alive: "ac"), randomSalt: 0))
         view.members.append(member("d"))
         try view.validate(after: Self.view)
         Self.illegal[index].1(&view)
@@ -122,39 +124,39 @@ import Testing
 
     @Test func provenExitsAreRecordedWithoutTriggeringAnotherView() throws {
         let observed = observations(alive: "ab", Self.goneNode("c"))
-        let next = try #require(ViewPlanner.nextView(after: Self.view, observed))
+        let next = try #require(ViewPlanner.nextView(after: Self.view, given: observed))
         #expect(next.exits == [member("c").id])
         try next.validate(after: Self.view)
-        #expect(ViewPlanner.nextView(after: next, observed) == nil)
+        #expect(ViewPlanner.nextView(after: next, given: observed) == nil)
         let unproven = observations(alive: "ab", Self.goneNode("c", proven: false))
-        #expect(try #require(ViewPlanner.nextView(after: Self.view, unproven)).exits.isEmpty)
-        #expect(ViewPlanner.nextView(after: next, unproven) == nil, "the recorded exit is kept")
+        #expect(try #require(ViewPlanner.nextView(after: Self.view, given: unproven)).exits.isEmpty)
+        #expect(ViewPlanner.nextView(after: next, given: unproven) == nil, "the recorded exit is kept")
         // The exit of another generation proves nothing about the listed member.
         var other = observedNode(member("c", generation: 2), .gone)
         other.isExitProven = true
         let later = Observations(nodes: [observedNode(member("a")), observedNode(member("b")), other])
-        #expect(try #require(ViewPlanner.nextView(after: Self.view, later)).exits.isEmpty)
+        #expect(try #require(ViewPlanner.nextView(after: Self.view, given: later)).exits.isEmpty)
     }
 
     @Test func twoVoterViewKeepsItsTieMarkerUntilTheMarkerIsLost() throws {
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a"), ledger(2, "b")])
         var observed = observations(alive: "ab")
-        #expect(ViewPlanner.nextView(after: two, observed) == nil)
+        #expect(ViewPlanner.nextView(after: two, given: observed) == nil)
         observed.tieMarker = 7
-        let marked = try #require(ViewPlanner.nextView(after: two, observed))
+        let marked = try #require(ViewPlanner.nextView(after: two, given: observed))
         #expect(marked.tieMarker == 7)
         observed.tieMarker = 8
-        #expect(ViewPlanner.nextView(after: marked, observed) == nil, "the existing marker is sufficient")
+        #expect(ViewPlanner.nextView(after: marked, given: observed) == nil, "the existing marker is sufficient")
         observed.isTieMarkerLost = true
-        #expect(try #require(ViewPlanner.nextView(after: marked, observed)).tieMarker == 8)
+        #expect(try #require(ViewPlanner.nextView(after: marked, given: observed)).tieMarker == 8)
         observed.tieMarker = nil
-        let bare = try #require(ViewPlanner.nextView(after: marked, observed))
+        let bare = try #require(ViewPlanner.nextView(after: marked, given: observed))
         #expect(bare.tieMarker == nil)
-        #expect(ViewPlanner.nextView(after: bare, observed) == nil)
+        #expect(ViewPlanner.nextView(after: bare, given: observed) == nil)
         observed = observations(alive: "abc")
         observed.tieMarker = 8
         #expect(
-            try #require(ViewPlanner.nextView(after: marked, observed)).tieMarker == nil,
+            try #require(ViewPlanner.nextView(after: marked, given: observed)).tieMarker == nil,
             "three voters need no tiebreaker")
         for view in [marked, bare] { try view.validate() }
     }

@@ -22,7 +22,8 @@ import Testing
         harness.handleAndPersist(.found(ClusterID(high: 7, low: 7), ClusterSettings()))
         let view = try #require(harness.machine.installed)
         let next = ViewPlanner.nextView(
-            after: view, Observations(nodes: [observedNode(member("a", generation: 9)), observedNode(member("b"))]))
+            after: view,
+            given: Observations(nodes: [observedNode(member("a", generation: 9)), observedNode(member("b"))]))
         #expect(harness.handleAndPersist(.desired(next)).summary == "b:decided 2 install 2")
     }
 

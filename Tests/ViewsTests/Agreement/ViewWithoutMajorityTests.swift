@@ -228,7 +228,7 @@ import Testing
         let observed = Observations(nodes: [
             observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c"),
         ])
-        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
         #expect(
             harness.handleAndPersist(.desired(forced)).summary.contains("b:decided 1000010 c:decided 1000010 install"))
         #expect(harness.machine.installed == forced)
@@ -243,7 +243,7 @@ import Testing
     @Test func forcingRequiresConfirmationAndProofForEveryMissingVoter() throws {
         let view = Self.viewOfVoters("abc")
         let observed = Observations(nodes: [observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c")])
-        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
         for (survives, isConfirmed, isProven) in [(true, true, false), (false, true, true), (true, false, true)] {
             var harness = makeHarness(view, isConfirmed: isConfirmed, survives: survives)
             harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c", proven: isProven)]))
@@ -258,7 +258,7 @@ import Testing
                 observedNode(member("a", generation: 9)), observedNode(member("b")), exitedNode("c"), exitedNode("d"),
                 exitedNode("e"),
             ])
-        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
         var harness = makeHarness(view)
         harness.handle(
             .peers([Self.makePeer("b", alive: true)] + ["c", "d", "e"].map { Self.makePeer($0, proven: true) }))
@@ -277,8 +277,8 @@ import Testing
                 observedNode(member("a", generation: 9)), observedNode(member("b")), exitedNode("c"), exitedNode("d"),
                 exitedNode("e"),
             ])
-        let mine = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
-        let other = try #require(ViewPlanner.forcedView(after: view, observed, salt: 6))
+        let mine = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
+        let other = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 6))
         var harness = makeHarness(view)
         harness.handle(
             .peers([Self.makePeer("b", alive: true)] + ["c", "d", "e"].map { Self.makePeer($0, proven: true) }))
@@ -292,7 +292,7 @@ import Testing
     @Test func viewIsNotForcedIfAMajorityResponds() throws {
         let view = Self.viewOfVoters("abc")
         let observed = Observations(nodes: [observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c")])
-        let forced = try #require(ViewPlanner.forcedView(after: view, observed, salt: 5))
+        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
         var harness = makeHarness(view)
         harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c")]))
         harness.handleAndPersist(.desired(forced))
@@ -309,7 +309,7 @@ import Testing
         let observed = Observations(nodes: [
             observedNode(member("a", generation: 9)), observedNode(member("d", generation: 9)),
         ])
-        let forced = try #require(ViewPlanner.recoveryView(after: view, observed, salt: 1))
+        let forced = try #require(ViewPlanner.recoveryView(after: view, given: observed, randomSalt: 1))
         let end = harness.handleAndPersist(.force(forced)).summary
         #expect(end.contains("decided \(forced.number)") && end.hasSuffix("install \(forced.number) confirmed"))
         #expect(harness.machine.installed == forced)
@@ -320,7 +320,7 @@ import Testing
         var harness = makeHarness(view)
         #expect(harness.handleAndPersist(.force(Self.viewRemoving("bc", view))).summary == "a invalid")
         let observed = Observations(nodes: [observedNode(member("a", generation: 9))])
-        var forced = try #require(ViewPlanner.recoveryView(after: view, observed, salt: 1))
+        var forced = try #require(ViewPlanner.recoveryView(after: view, given: observed, randomSalt: 1))
         forced.ledgers[0].term = Term(2)
         #expect(harness.handleAndPersist(.force(forced)).summary == "a invalid")
         #expect(harness.machine.installed == view)

@@ -99,7 +99,7 @@ extension FenceCluster {
         if nodes[index].pauseState == .asleep { nodes[index].slept += gap }
         nodes[index].pauseState = .running
         log("\(nodes[index].id) wakes up")
-        if gap > Limits.permitPauseThreshold, flaw != .ignorePause { nodes[index].permit.handlePause() }
+        if gap > Limits.permitPauseThreshold, flaw != .ignorePause { nodes[index].permit.revokeAfterProcessPause() }
         let backlog = nodes[index].backlog
         nodes[index].backlog = []
         for event in backlog { queue.add(event, at: now) }

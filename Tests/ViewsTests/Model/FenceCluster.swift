@@ -317,14 +317,14 @@ struct FenceCluster {
         }
         if flaw == .grantDuringVoterChange, let voters = record.view?.voters { record.accepted?.view.voters = voters }
         var reply = machine.permitReply(to: request)
-        reply.verdict = PermitPolicy.verdict(on: request, by: record)
+        reply.verdict = PermitPolicy.verdict(on: request, given: record)
         if flaw == .wipedVoterGrants { reply.disk = nodes[index].formerDisk }
         return reply
     }
 
     private mutating func requestPermit(_ index: Int) throws(Violation) {
         guard let view = nodes[index].view, view.member(nodes[index].id) != nil else { return }
-        let number = nodes[index].permit.registerRequest(at: localTime(index))
+        let number = nodes[index].permit.issueRequestNumber(at: localTime(index))
         let request = PermitRequest(requester: nodes[index].id, view: view.number, number: number)
         for voter in view.voters {
             guard let to = nodes.firstIndex(where: { $0.name == voter.name }) else { continue }
@@ -340,8 +340,9 @@ struct FenceCluster {
         switch reply.verdict {
         case .granted:
             let number =
-                flaw == .countFromReceipt ? nodes[index].permit.registerRequest(at: localTime(index)) : reply.number
-            nodes[index].permit.recordGrant(number, by: StoreHolder(name: nodes[from].name, store: reply.disk))
+                flaw == .countFromReceipt ? nodes[index].permit.issueRequestNumber(at: localTime(index)) : reply.number
+            nodes[index].permit.recordGrant(
+                forRequest: number, by: StoreHolder(name: nodes[from].name, store: reply.disk))
         case .outdated(let newest):
             guard from != index else { return }
             let (name, address) = (nodes[from].name, nodes[from].address)
@@ -434,7 +435,8 @@ struct FenceCluster {
         let node = nodes[index]
         guard isPermitted(index), let ledger = node.view?.ledger(Self.ledger), ledger.primary == node.member.replica
         else { return nil }
-        let hasDelayElapsed = flaw == .noFencingDelay || hasElapsed(node.fencingDelays.fencedUntil(Self.ledger), index)
+        let hasDelayElapsed =
+            flaw == .noFencingDelay || hasElapsed(node.fencingDelays.fencingDelayEnd(of: Self.ledger), index)
         return hasDelayElapsed ? ledger.term : nil
     }
 
@@ -458,7 +460,9 @@ struct FenceCluster {
         for (id, last) in nodes[index].knownMembers where nodes[index].view?.member(id) == nil {
             // The member has since released the leases that it held in that view.
             if nodes.contains(where: { $0.id == id && $0.lastReleaseView > last }) { continue }
-            if flaw == .noDelayForLeases || hasElapsed(nodes[index].fencingDelays.fencedUntil(leaseOf: id), index) {
+            if flaw == .noDelayForLeases
+                || hasElapsed(nodes[index].fencingDelays.fencingDelayEnd(forLeasesOf: id), index)
+            {
                 revoked.insert(id)
             }
         }

@@ -179,17 +179,17 @@ extension SimulatedCluster {
     private func desiredView(of index: Int, after view: View, _ observed: Observations) -> View? {
         guard nodes[index].machine?.isConfirmed == true, view.member(nodes[index].id) != nil, timing.allowsLocalProof
         else {
-            return ViewPlanner.nextView(after: view, observed)
+            return ViewPlanner.nextView(after: view, given: observed)
         }
         let living = view.voters.count { voter in
             observed.nodes.contains { $0.id.name == voter.name && $0.condition == .alive }
         }
         let forcesWithoutProof =
             flaw == .mutation(.forceWithoutProof) && view.voters.count > 2 && living < view.majority
-        guard forcesWithoutProof || ViewPlanner.mayForceView(after: view, observed) else {
-            return ViewPlanner.nextView(after: view, observed)
+        guard forcesWithoutProof || ViewPlanner.mayForceView(after: view, given: observed) else {
+            return ViewPlanner.nextView(after: view, given: observed)
         }
-        return ViewPlanner.forcedView(after: view, observed, salt: nodes[index].salt)
+        return ViewPlanner.forcedView(after: view, given: observed, randomSalt: nodes[index].salt)
     }
 
     private mutating func refreshObservedNodes(_ index: Int) {
@@ -296,7 +296,7 @@ extension SimulatedCluster {
         }
         let hasPendingChange = living.contains { index in
             newest.voters.contains(nodes[index].voter)
-                && ViewPlanner.nextView(after: newest, accurateObservations(for: index)) != nil
+                && ViewPlanner.nextView(after: newest, given: accurateObservations(for: index)) != nil
         }
         if unsettled == nil, !hasPendingChange { return true }
         if now - healedAt > .seconds(20), !oracle.isRecovered { try runOperatorRecovery(newest) }
@@ -323,7 +323,9 @@ extension SimulatedCluster {
         let report = RecoveryReport(newest, observed)
         guard report.isNeeded else { return }
         oracle.isRecovered = true
-        guard let view = ViewPlanner.recoveryView(after: newest, observed, salt: nodes[index].salt) else { return }
+        guard let view = ViewPlanner.recoveryView(after: newest, given: observed, randomSalt: nodes[index].salt) else {
+            return
+        }
         log("an operator forces \(view.summary)")
         guard Set(view.losses.map(\.ledger)).isSuperset(of: report.lostLedgers.map(\.id)),
             report.keptLedgers.allSatisfy({ view.ledger($0.id) != nil })

@@ -23,7 +23,7 @@ import Testing
     }
 
     private static func verdict(_ requester: NodeID, in view: UInt64 = 5, _ record: VoterRecord) -> PermitVerdict {
-        PermitPolicy.verdict(on: PermitRequest(requester: requester, view: view, number: 1), by: record)
+        PermitPolicy.verdict(on: PermitRequest(requester: requester, view: view, number: 1), given: record)
     }
 
     struct Case: CustomTestStringConvertible, Sendable {

@@ -36,38 +36,42 @@ import Testing
     @Test func delayStartsWhenTheDeposingViewIsInstalled() {
         var delays = Self.makeDelays()
         delays.install(
-            Self.viewWithPrimary(6, "bcd", "b", term: 2), at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+            Self.viewWithPrimary(6, "bcd", "b", term: 2), at: Self.instant(100),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
         // Later views that keep the ledger's primary and term do not extend the delay.
         delays.install(
-            Self.viewWithPrimary(7, "bc", "b", term: 2), at: Self.instant(500), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+            Self.viewWithPrimary(7, "bc", "b", term: 2), at: Self.instant(500),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
         delays.install(
             Self.viewWithPrimary(8, "b", "b", term: 2), at: Self.instant(100) + Self.fencingDelay,
-            isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == nil)
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == nil)
     }
 
     /// A primary that is removed while alive can start tasks for the same time, whether or not it has a successor.
     @Test func delayStartsAtThePrimarysRemovalNotAtFailover() {
         var delays = Self.makeDelays()
         delays.install(
-            Self.viewWithPrimary(6, "bcd", "a", term: 1), at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+            Self.viewWithPrimary(6, "bcd", "a", term: 1), at: Self.instant(100),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
         delays.install(
-            Self.viewWithPrimary(7, "bcd", "b", term: 2), at: Self.instant(900), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+            Self.viewWithPrimary(7, "bcd", "b", term: 2), at: Self.instant(900),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
     }
 
     @Test func ledgerInItsFirstTermIsNotFenced() {
         var delays = Self.makeDelays()
         let next = Self.viewWithPrimary(6, "abcd", "a", term: 1) { $0.ledgers.append(ledger(2, "b")) }
-        delays.install(next, at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == nil)
-        #expect(delays.fencedUntil(LedgerID(2)) == nil)
+        delays.install(next, at: Self.instant(100), hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == nil)
+        #expect(delays.fencingDelayEnd(of: LedgerID(2)) == nil)
         var fresh = FencingDelays(known: nil, at: .zero)
-        fresh.install(next, at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(fresh.fencedUntil(Self.firstLedger) == nil)
+        fresh.install(next, at: Self.instant(100), hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(fresh.fencingDelayEnd(of: Self.firstLedger) == nil)
     }
 
     /// Covers three kinds of evidence: an exit recorded in the view, the caller's own knowledge, and a later generation
@@ -77,12 +81,12 @@ import Testing
         var proven = Self.makeDelays()
         proven.install(
             Self.viewWithPrimary(6, "bcd", "b", term: 2, exits: [a]), at: Self.instant(1),
-            isStopped: Self.isNeverStopped)
-        #expect(proven.fencedUntil(Self.firstLedger) == nil)
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(proven.fencingDelayEnd(of: Self.firstLedger) == nil)
 
         var known = Self.makeDelays()
         known.install(Self.viewWithPrimary(6, "abcd", "b", term: 2), at: Self.instant(1)) { $0 == a }
-        #expect(known.fencedUntil(Self.firstLedger) == nil)
+        #expect(known.fencingDelayEnd(of: Self.firstLedger) == nil)
 
         for (disk, isOver) in [(nil, true), (0x77, false)] as [(UInt64?, Bool)] {
             var restarted = Self.makeDelays()
@@ -90,8 +94,8 @@ import Testing
                 $0.members[0] = member("a", generation: 2, disk: disk)
                 $0.voters = [$0.members[0].voter]
             }
-            restarted.install(next, at: Self.instant(1), isStopped: Self.isNeverStopped)
-            #expect((restarted.fencedUntil(Self.firstLedger) == nil) == isOver, "disk \(disk ?? 0)")
+            restarted.install(next, at: Self.instant(1), hasStoppedStartingTasks: Self.isNeverStopped)
+            #expect((restarted.fencingDelayEnd(of: Self.firstLedger) == nil) == isOver, "disk \(disk ?? 0)")
         }
     }
 
@@ -99,14 +103,16 @@ import Testing
     @Test func delayForAnEarlierPrimaryOutlastsLaterFailovers() {
         var delays = Self.makeDelays()
         delays.install(
-            Self.viewWithPrimary(6, "bcd", "b", term: 2), at: Self.instant(100), isStopped: Self.isNeverStopped)
+            Self.viewWithPrimary(6, "bcd", "b", term: 2), at: Self.instant(100),
+            hasStoppedStartingTasks: Self.isNeverStopped)
         delays.install(
             Self.viewWithPrimary(7, "cd", "c", term: 3, exits: [member("b").id]), at: Self.instant(400),
-            isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
         delays.install(
-            Self.viewWithPrimary(8, "d", "d", term: 4), at: Self.instant(700), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(700) + Self.fencingDelay)
+            Self.viewWithPrimary(8, "d", "d", term: 4), at: Self.instant(700),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(700) + Self.fencingDelay)
     }
 
     /// Exit proof skips the delay only if this node observed the single failover that deposed the primary.
@@ -115,17 +121,17 @@ import Testing
         var delays = Self.makeDelays()
         // Views 6 and 7 were missed. In them, b took over the ledger and then lost it to c.
         delays.install(Self.viewWithPrimary(8, "cd", "c", term: 3, exits: [b]), at: Self.instant(100)) { _ in true }
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
 
         // The term rose by only one, so there was no intermediate primary.
         var next = Self.makeDelays()
         next.install(Self.viewWithPrimary(8, "bcd", "b", term: 2), at: Self.instant(100)) { $0 == member("a").id }
-        #expect(next.fencedUntil(Self.firstLedger) == nil)
+        #expect(next.fencingDelayEnd(of: Self.firstLedger) == nil)
 
         // The intermediate primary has already left again.
         var gone = Self.makeDelays()
         gone.install(Self.viewWithPrimary(8, "cd", "b", term: 2), at: Self.instant(100)) { _ in true }
-        #expect(gone.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+        #expect(gone.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
 
         // L2 was both created and failed over in the missed views.
         var made = Self.makeDelays()
@@ -133,22 +139,24 @@ import Testing
             $0.ledgers += [ledger(2, "c", term: 2, founder: "b"), ledger(3, "d")]
         }
         made.install(view, at: Self.instant(100)) { _ in true }
-        #expect(made.fencedUntil(LedgerID(2)) == Self.instant(100) + Self.fencingDelay)
-        #expect(made.fencedUntil(LedgerID(3)) == nil)
+        #expect(made.fencingDelayEnd(of: LedgerID(2)) == Self.instant(100) + Self.fencingDelay)
+        #expect(made.fencingDelayEnd(of: LedgerID(3)) == nil)
     }
 
     @Test func samePrimaryInALaterTermIsNotFenced() {
         var delays = Self.makeDelays()
         delays.install(
-            Self.viewWithPrimary(6, "abcd", "a", term: 2), at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == nil)
+            Self.viewWithPrimary(6, "abcd", "a", term: 2), at: Self.instant(100),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == nil)
     }
 
     @Test func staleViewIsIgnored() {
         var delays = Self.makeDelays()
         delays.install(
-            Self.viewWithPrimary(5, "bcd", "b", term: 2), at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == nil)
+            Self.viewWithPrimary(5, "bcd", "b", term: 2), at: Self.instant(100),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == nil)
     }
 
     // MARK: Restart
@@ -156,22 +164,23 @@ import Testing
     @Test func restartedProcessFencesLedgersPastTheirFirstTerm() {
         let old = Self.viewWithPrimary(5, "abcd", "a", term: 4)
         var delays = FencingDelays(known: old, at: Self.instant(10))
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
         // This node takes over its own ledger again. Its previous process has exited, but an earlier primary may still
         // be running.
         let next = Self.viewWithPrimary(6, "abcd", "a", term: 5) { $0.members[0] = member("a", generation: 2) }
-        delays.install(next, at: Self.instant(700), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
+        delays.install(next, at: Self.instant(700), hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
 
         var blank = FencingDelays(known: nil, at: Self.instant(10))
-        blank.install(next, at: Self.instant(700), isStopped: Self.isNeverStopped)
-        #expect(blank.fencedUntil(Self.firstLedger) == Self.instant(700) + Self.fencingDelay)
+        blank.install(next, at: Self.instant(700), hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(blank.fencingDelayEnd(of: Self.firstLedger) == Self.instant(700) + Self.fencingDelay)
     }
 
     @Test func firstTermLedgerWithoutAPrimaryIsFencedAtStartup() {
         let delays = FencingDelays(known: Self.viewWithPrimary(5, "bcd", "a", term: 1), at: Self.instant(10))
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
-        #expect(FencingDelays(known: Self.initialView, at: Self.instant(10)).fencedUntil(Self.firstLedger) == nil)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
+        #expect(
+            FencingDelays(known: Self.initialView, at: Self.instant(10)).fencingDelayEnd(of: Self.firstLedger) == nil)
     }
 
     // MARK: Late exit notifications
@@ -180,24 +189,26 @@ import Testing
         let (a, b) = (member("a").id, member("b").id)
         var delays = Self.makeDelays()
         delays.install(
-            Self.viewWithPrimary(6, "bcd", "b", term: 2), at: Self.instant(100), isStopped: Self.isNeverStopped)
+            Self.viewWithPrimary(6, "bcd", "b", term: 2), at: Self.instant(100),
+            hasStoppedStartingTasks: Self.isNeverStopped)
         delays.install(
-            Self.viewWithPrimary(7, "cd", "c", term: 3), at: Self.instant(400), isStopped: Self.isNeverStopped)
-        let hasChanged = delays.clearDelays(for: b, at: Self.instant(500))
+            Self.viewWithPrimary(7, "cd", "c", term: 3), at: Self.instant(400),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        let hasChanged = delays.clearDelaysIfAny(for: b, at: Self.instant(500))
         #expect(hasChanged)
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
-        let hasChangedAgain = delays.clearDelays(for: b, at: Self.instant(500))
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(100) + Self.fencingDelay)
+        let hasChangedAgain = delays.clearDelaysIfAny(for: b, at: Self.instant(500))
         #expect(!hasChangedAgain)
-        let isLast = delays.clearDelays(for: a, at: Self.instant(500))
+        let isLast = delays.clearDelaysIfAny(for: a, at: Self.instant(500))
         #expect(isLast)
-        #expect(delays.fencedUntil(Self.firstLedger) == nil)
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == nil)
     }
 
     /// The earlier primary is unknown, so no exit notification can end the delay.
     @Test func delayForAnUnknownPrimaryCannotBeCleared() {
         var delays = FencingDelays(known: Self.viewWithPrimary(5, "abcd", "a", term: 2), at: Self.instant(10))
-        for letter in "abcd" { _ = delays.clearDelays(for: member(String(letter)).id, at: Self.instant(20)) }
-        #expect(delays.fencedUntil(Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
+        for letter in "abcd" { _ = delays.clearDelaysIfAny(for: member(String(letter)).id, at: Self.instant(20)) }
+        #expect(delays.fencingDelayEnd(of: Self.firstLedger) == Self.instant(10) + Self.fencingDelay)
     }
 
     // MARK: Leases
@@ -205,39 +216,43 @@ import Testing
     @Test func leasesOfRemovedMembersAreFenced() {
         let (b, c) = (member("b").id, member("c").id)
         var delays = Self.makeDelays()
-        #expect(delays.fencedUntil(leaseOf: b) == nil)
+        #expect(delays.fencingDelayEnd(forLeasesOf: b) == nil)
         delays.install(
             Self.viewWithPrimary(6, "ad", "a", term: 1, exits: [c]), at: Self.instant(100),
-            isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(leaseOf: b) == Self.instant(100) + Self.fencingDelay)
-        #expect(delays.fencedUntil(leaseOf: c) == Self.instant(100))
-        #expect(delays.fencedUntil(leaseOf: member("d").id) == nil)
-        #expect(delays.fencedUntil(leaseOfFormer: b.name) == Self.instant(100) + Self.fencingDelay)
-        #expect(delays.fencedUntil(leaseOfFormer: c.name) == Self.instant(100))
-        #expect(delays.fencedUntil(leaseOfFormer: member("d").id.name) < Self.instant(100), "the ledger never moved")
-        _ = delays.clearDelays(for: b, at: Self.instant(200))
-        #expect(delays.fencedUntil(leaseOf: b) == Self.instant(200))
-        #expect(delays.fencedUntil(leaseOfFormer: b.name) == Self.instant(200))
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(forLeasesOf: b) == Self.instant(100) + Self.fencingDelay)
+        #expect(delays.fencingDelayEnd(forLeasesOf: c) == Self.instant(100))
+        #expect(delays.fencingDelayEnd(forLeasesOf: member("d").id) == nil)
+        #expect(delays.fencingDelayEnd(forLeasesOfFormerMember: b.name) == Self.instant(100) + Self.fencingDelay)
+        #expect(delays.fencingDelayEnd(forLeasesOfFormerMember: c.name) == Self.instant(100))
+        #expect(
+            delays.fencingDelayEnd(forLeasesOfFormerMember: member("d").id.name) < Self.instant(100),
+            "the ledger never moved")
+        _ = delays.clearDelaysIfAny(for: b, at: Self.instant(200))
+        #expect(delays.fencingDelayEnd(forLeasesOf: b) == Self.instant(200))
+        #expect(delays.fencingDelayEnd(forLeasesOfFormerMember: b.name) == Self.instant(200))
     }
 
     @Test func leasesOfUnknownNodesAreFencedFromStartupOrTheLastViewGap() {
         let unknownNode = member("x").id
         var delays = FencingDelays(known: Self.initialView, at: Self.instant(10))
-        #expect(delays.fencedUntil(leaseOf: unknownNode) == Self.instant(10) + Self.fencingDelay)
+        #expect(delays.fencingDelayEnd(forLeasesOf: unknownNode) == Self.instant(10) + Self.fencingDelay)
         delays.install(
-            Self.viewWithPrimary(6, "abcd", "a", term: 1), at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(leaseOf: unknownNode) == Self.instant(10) + Self.fencingDelay)
+            Self.viewWithPrimary(6, "abcd", "a", term: 1), at: Self.instant(100),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(forLeasesOf: unknownNode) == Self.instant(10) + Self.fencingDelay)
         // The unknown node may have joined and left in the missed view 7.
         delays.install(
-            Self.viewWithPrimary(8, "abcd", "a", term: 1), at: Self.instant(300), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(leaseOf: unknownNode) == Self.instant(300) + Self.fencingDelay)
+            Self.viewWithPrimary(8, "abcd", "a", term: 1), at: Self.instant(300),
+            hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(forLeasesOf: unknownNode) == Self.instant(300) + Self.fencingDelay)
     }
 
     @Test func leasesOfAMemberThatRejoinedAreNotFenced() {
         var delays = Self.makeDelays()
         let next = Self.viewWithPrimary(6, "abcd", "a", term: 1) { $0.members[1] = member("b", generation: 2) }
-        delays.install(next, at: Self.instant(100), isStopped: Self.isNeverStopped)
-        #expect(delays.fencedUntil(leaseOf: member("b").id) == Self.instant(100))
+        delays.install(next, at: Self.instant(100), hasStoppedStartingTasks: Self.isNeverStopped)
+        #expect(delays.fencingDelayEnd(forLeasesOf: member("b").id) == Self.instant(100))
     }
 
     /// The list of departed members is bounded. After it overflows, the leases of every non-member are fenced.
@@ -249,10 +264,10 @@ import Testing
             let view = Self.viewWithPrimary(number, "abcd", "a", term: 1) {
                 $0.members[1] = member("b", generation: generation + 1, disk: generation)
             }
-            delays.install(view, at: Self.instant(100), isStopped: Self.isNeverStopped)
+            delays.install(view, at: Self.instant(100), hasStoppedStartingTasks: Self.isNeverStopped)
         }
         for generation in [1, 500, UInt64(Limits.departed)] {
-            let deadline = delays.fencedUntil(leaseOf: member("b", generation: generation).id)
+            let deadline = delays.fencingDelayEnd(forLeasesOf: member("b", generation: generation).id)
             #expect(deadline == Self.instant(100) + Self.fencingDelay)
         }
     }

@@ -80,7 +80,7 @@ import Testing
     @Test(arguments: cases) func plannerChoosesMembersAndVotersAccordingToObservations(example: Case) throws {
         let ledgers = example.members.enumerated().map { ledger(UInt32($0.offset + 1), String($0.element)) }
         let view = makeView(example.members, voters: example.voters, ledgers: ledgers, copies: 1)
-        let next = ViewPlanner.nextView(after: view, example.observed)
+        let next = ViewPlanner.nextView(after: view, given: example.observed)
         #expect(next?.memberSummary == example.expected?.0)
         #expect(next?.voterSummary == example.expected?.1)
         try next?.validate(after: view)
@@ -89,7 +89,8 @@ import Testing
     @Test func voterRestartedWithTheSameDiskRemainsAVoter() throws {
         let view = makeView("abc", voters: "abc", ledgers: [ledger(1, "a"), ledger(2, "b"), ledger(3, "c")])
         let next = try #require(
-            ViewPlanner.nextView(after: view, observations(alive: "ab", observedNode(member("c", generation: 2)))))
+            ViewPlanner.nextView(
+                after: view, given: observations(alive: "ab", observedNode(member("c", generation: 2)))))
         #expect(next.member(name("c"))?.id.generation == Generation(2))
         #expect(next.voters == view.voters)
         #expect(next.ledgerSummary == "L1.1 a L2.1 b L3.2 c")
@@ -98,7 +99,8 @@ import Testing
     @Test func wipedVoterIsReplacedByItsNewDisk() throws {
         let view = makeView("abc", voters: "abc", ledgers: [ledger(1, "a", "c"), ledger(2, "b"), ledger(3, "c", "a")])
         let wiped = member("c", generation: 2, disk: 77, store: 78)
-        let next = try #require(ViewPlanner.nextView(after: view, observations(alive: "ab", observedNode(wiped))))
+        let next = try #require(
+            ViewPlanner.nextView(after: view, given: observations(alive: "ab", observedNode(wiped))))
         #expect(next.voters == [member("a").voter, member("b").voter, wiped.voter])
         #expect(next.ledgerSummary == "L1.1 a L2.1 b L3.2 a L4.1 c")
         #expect(next.ledgers[3].founder == wiped.replica)
@@ -109,9 +111,11 @@ import Testing
     @Test func nodeWithoutALinkIsNotAddedAsAMember() throws {
         let view = makeView("ab", voters: "ab", ledgers: [ledger(1, "a"), ledger(2, "b")], copies: 1)
         #expect(
-            ViewPlanner.nextView(after: view, observations(alive: "ab", observedNode(member("c"), linked: false)))
+            ViewPlanner.nextView(
+                after: view, given: observations(alive: "ab", observedNode(member("c"), linked: false)))
                 == nil)
-        let next = try #require(ViewPlanner.nextView(after: view, observations(alive: "ab", observedNode(member("c")))))
+        let next = try #require(
+            ViewPlanner.nextView(after: view, given: observations(alive: "ab", observedNode(member("c")))))
         #expect(next.member(name("c")) != nil)
     }
 
@@ -124,11 +128,12 @@ import Testing
             return ObservedNode(id: id, profile: profile, condition: .alive)
         }
         let next = try #require(
-            ViewPlanner.nextView(after: view, Observations(nodes: [observedNode(member("a"))] + crowd)))
+            ViewPlanner.nextView(after: view, given: Observations(nodes: [observedNode(member("a"))] + crowd)))
         #expect(next.members.count == Limits.members)
         #expect(next.member(name("n1254")) != nil && next.member(name("n1255")) == nil)
         try next.validate(after: view)
-        #expect(ViewPlanner.nextView(after: next, Observations(nodes: [observedNode(member("a"))] + crowd)) == nil)
+        #expect(
+            ViewPlanner.nextView(after: next, given: Observations(nodes: [observedNode(member("a"))] + crowd)) == nil)
     }
 
     @Test func orderOfObservationsDoesNotMatter() {
@@ -138,12 +143,12 @@ import Testing
         observed.promotions = ["d", "e"].map {
             LearnerPromotion(ledger: LedgerID(2), view: 5, term: Term(1), learner: member($0).replica)
         }
-        let expected = ViewPlanner.nextView(after: view, observed)
+        let expected = ViewPlanner.nextView(after: view, given: observed)
         var random = SeededGenerator(seed: 3)
         for _ in 0..<20 {
             observed.nodes.shuffle(using: &random)
             observed.promotions.shuffle(using: &random)
-            #expect(ViewPlanner.nextView(after: view, observed) == expected)
+            #expect(ViewPlanner.nextView(after: view, given: observed) == expected)
         }
     }
 }

@@ -16,10 +16,10 @@ import Testing
         var settings = ClusterSettings()
         for number in 0..<Limits.tokens { try settings.add(makeToken("t\(number)", until: number == 7 ? 100 : nil)) }
         #expect(throws: SettingsRejection.tooManyTokens) {
-            try settings.applying(.addToken(makeToken("new", at: 99)), in: 2)
+            try settings.applying(.addToken(makeToken("new", at: 99)), forViewNumber: 2)
         }
-        let next = try settings.applying(.addToken(makeToken("new", at: 100)), in: 2)
-        #expect(next.tokens.count == Limits.tokens && next.token("t7") == nil && next.token("new") != nil)
+        let next = try settings.applying(.addToken(makeToken("new", at: 100)), forViewNumber: 2)
+        #expect(next.tokens.count == Limits.tokens && next.token(named: "t7") == nil && next.token(named: "new") != nil)
     }
 
     @Test func tokensAreLimitedInTotalBytes() throws {
@@ -38,7 +38,9 @@ import Testing
         var (admin, short) = (makeToken("a"), makeToken("b"))
         (admin.scopes, admin.queues, short.digest) = (.admin, ["mail"], [1])
         for wrong in [admin, short] {
-            #expect(throws: SettingsRejection.invalid) { try ClusterSettings().applying(.addToken(wrong), in: 2) }
+            #expect(throws: SettingsRejection.invalid) {
+                try ClusterSettings().applying(.addToken(wrong), forViewNumber: 2)
+            }
         }
     }
 }

@@ -23,7 +23,7 @@ import Testing
     private func settings(after operations: SettingsOperation...) throws -> ClusterSettings {
         var settings = ClusterSettings()
         for (position, operation) in operations.enumerated() {
-            settings = try settings.applying(operation, in: UInt64(position + 2))
+            settings = try settings.applying(operation, forViewNumber: UInt64(position + 2))
         }
         return settings
     }
@@ -33,10 +33,11 @@ import Testing
             ["images": [.concurrency(4), .rate(10_000)], "mail": [.timeout(1000)]],
             [makeSchedule("a"), makeSchedule("b")])
         let made = try settings(after: first)
-        #expect(made.queue("images").concurrency == 4 && made.queue("mail").timeout == 1000)
+        #expect(
+            made.queueSettings(named: "images").concurrency == 4 && made.queueSettings(named: "mail").timeout == 1000)
         #expect(made.schedules.map(\.name) == ["a", "b"])
         let next = try settings(after: first, declareApp(["images": [.concurrency(5)]], [makeSchedule("b")]))
-        #expect(next.queue("images").concurrency == 5 && next.queue("images").rate == nil)
+        #expect(next.queueSettings(named: "images").concurrency == 5 && next.queueSettings(named: "images").rate == nil)
         #expect(next.queues.map(\.name) == ["images"] && next.schedules.map(\.name) == ["b"])
         let gone = try settings(after: first, .deleteApp("shop"))
         #expect(gone == ClusterSettings())
@@ -47,26 +48,29 @@ import Testing
         let settings = try settings(
             after: .queue("images", [.timeout(7)]), declared, .queue("images", [.concurrency(1)]),
             .schedule(makeSchedule("a", isPaused: true)), declared)
-        #expect(settings.queue("images").concurrency == 1 && settings.queue("images").weight == 3)
-        #expect(settings.schedule("a")?.isPaused == true)
+        #expect(
+            settings.queueSettings(named: "images").concurrency == 1
+                && settings.queueSettings(named: "images").weight == 3)
+        #expect(settings.schedule(named: "a")?.isPaused == true)
         // Manual settings also stay when the app no longer declares the queue. A schedule that the app no longer
         // declares is deleted.
-        let later = try settings.applying(declareApp(), in: 9)
-        #expect(later.queue("images").concurrency == 1 && later.queue("images").timeout == 7)
-        #expect(later.queue("images").weight == 1 && later.schedules.isEmpty)
+        let later = try settings.applying(declareApp(), forViewNumber: 9)
+        #expect(
+            later.queueSettings(named: "images").concurrency == 1 && later.queueSettings(named: "images").timeout == 7)
+        #expect(later.queueSettings(named: "images").weight == 1 && later.schedules.isEmpty)
     }
 
     @Test func appValueAppliesAgainAfterAManualOverrideIsCleared() throws {
         let declared = declareApp(["images": [.concurrency(4)]])
         let settings = try settings(
             after: declared, .queue("images", [.concurrency(1)]), .queue("images", [.concurrency(nil)]), declared)
-        #expect(settings.queue("images").concurrency == 4)
+        #expect(settings.queueSettings(named: "images").concurrency == 4)
     }
 
     @Test func appDoesNotChangeOrDeleteAScheduleItDidNotCreate() throws {
         let made = try settings(after: .schedule(makeSchedule("a", every: 5)), declareApp([:], [makeSchedule("a")]))
-        #expect(made.schedule("a")?.timing == .interval(5000))
-        #expect(try made.applying(.deleteApp("shop"), in: 9).schedule("a") != nil)
+        #expect(made.schedule(named: "a")?.timing == .interval(5000))
+        #expect(try made.applying(.deleteApp("shop"), forViewNumber: 9).schedule(named: "a") != nil)
     }
 
     /// A new schedule version would restart the schedule.
@@ -82,18 +86,20 @@ import Testing
                     name: app, types: types.map { AppSettings.TaskType(name: $0, defaults: Array(app.utf8)) }))
         }
         let settings = try settings(after: declareTypes("b", ["x", "a", "m"]), declareTypes("a", ["m"]))
-        #expect(["a", "m", "x"].map { settings.defaults(ofType: $0) } == ["b", "a", "b"].map { Array($0.utf8) })
-        #expect(settings.defaults(ofType: "b") == nil)
+        #expect(
+            ["a", "m", "x"].map { settings.defaultOptionsJSON(ofTaskType: $0) }
+                == ["b", "a", "b"].map { Array($0.utf8) })
+        #expect(settings.defaultOptionsJSON(ofTaskType: "b") == nil)
     }
 
     @Test func appsAreLimitedInNumber() throws {
         var settings = ClusterSettings()
         for number in 0..<Limits.apps {
-            settings = try settings.applying(.app(AppDeclaration(name: "a\(number)")), in: 2)
+            settings = try settings.applying(.app(AppDeclaration(name: "a\(number)")), forViewNumber: 2)
         }
         #expect(throws: SettingsRejection.tooManyApps) {
-            try settings.applying(.app(AppDeclaration(name: "one-more")), in: 3)
+            try settings.applying(.app(AppDeclaration(name: "one-more")), forViewNumber: 3)
         }
-        #expect(try settings.applying(.app(AppDeclaration(name: "a7")), in: 3) == settings)
+        #expect(try settings.applying(.app(AppDeclaration(name: "a7")), forViewNumber: 3) == settings)
     }
 }

@@ -16,7 +16,7 @@ import Testing
     private func nextView(after view: View, _ changes: [SettingsChange]) -> View? {
         var observed = allAlive
         observed.changes = changes
-        return ViewPlanner.nextView(after: view, observed)
+        return ViewPlanner.nextView(after: view, given: observed)
     }
 
     @Test func changeIsAppliedOnceAndRecordedInTheNextView() throws {
@@ -62,7 +62,7 @@ import Testing
                         .retry(RetryPolicy(maxRetries: 0, backoff: .fixed)), .timeout(3), .weight(4), .rate(5),
                         .concurrency(6), .maxBytes(7))
                 ]))
-        #expect(set.settings.queue("mail") != QueueSettings(name: "mail"))
+        #expect(set.settings.queueSettings(named: "mail") != QueueSettings(name: "mail"))
         let reset = try #require(
             nextView(
                 after: set,
@@ -108,15 +108,15 @@ import Testing
         let changes = (0..<UInt64(Limits.changesPerView + 1)).map { queueChange($0, "q", .weight(UInt16($0 + 2))) }
         let made = try #require(nextView(after: view, changes))
         #expect(made.settings.applied.count == Limits.changesPerView)
-        #expect(made.settings.queue("q").weight == UInt16(Limits.changesPerView + 1))
+        #expect(made.settings.queueSettings(named: "q").weight == UInt16(Limits.changesPerView + 1))
     }
 
     @Test func forcedViewKeepsTheSettings() throws {
         let paused = try #require(nextView(after: view, [queueChange(1, "mail", .isPaused(true))]))
         var observed = observations(alive: "a", observedNode(member("b"), .gone), observedNode(member("c"), .gone))
         for index in observed.nodes.indices { observed.nodes[index].hasLocalExitProof = index > 0 }
-        #expect(ViewPlanner.mayForceView(after: paused, observed))
-        let forced = try #require(ViewPlanner.forcedView(after: paused, observed, salt: 3))
+        #expect(ViewPlanner.mayForceView(after: paused, given: observed))
+        let forced = try #require(ViewPlanner.forcedView(after: paused, given: observed, randomSalt: 3))
         #expect(forced.settings == paused.settings)
     }
 
@@ -155,42 +155,43 @@ import Testing
     @Test func subscriptionsCanBeCreatedUpdatedAndDeleted() throws {
         var settings = ClusterSettings()
         for name in ["mail", "audit", "stock"] {
-            settings = try settings.applying(.subscribe(makeSubscription(name, "orders.*")), in: 7)
+            settings = try settings.applying(.subscribe(makeSubscription(name, "orders.*")), forViewNumber: 7)
         }
         #expect(settings.subscriptions.map(\.name) == ["audit", "mail", "stock"])
-        settings = try settings.applying(.subscribe(makeSubscription("mail", "orders.#")), in: 7)
-        #expect(settings.subscribers(of: "orders").map(\.name) == ["mail"])
-        #expect(settings.subscribers(of: "orders.paid").map(\.name) == ["audit", "mail", "stock"])
-        settings = try settings.applying(.unsubscribe("mail"), in: 7)
-        #expect(settings.subscribers(of: "orders").isEmpty)
-        #expect(try settings.applying(.unsubscribe("nobody"), in: 7) == settings)
+        settings = try settings.applying(.subscribe(makeSubscription("mail", "orders.#")), forViewNumber: 7)
+        #expect(settings.subscriptions(matchingTopic: "orders").map(\.name) == ["mail"])
+        #expect(settings.subscriptions(matchingTopic: "orders.paid").map(\.name) == ["audit", "mail", "stock"])
+        settings = try settings.applying(.unsubscribe("mail"), forViewNumber: 7)
+        #expect(settings.subscriptions(matchingTopic: "orders").isEmpty)
+        #expect(try settings.applying(.unsubscribe("nobody"), forViewNumber: 7) == settings)
     }
 
     @Test func subscriptionsAreLimitedInNumberAndBytes() throws {
         var settings = ClusterSettings()
         for number in 0..<Limits.subscriptions {
-            settings = try settings.applying(.subscribe(makeSubscription("s\(number)")), in: 7)
+            settings = try settings.applying(.subscribe(makeSubscription("s\(number)")), forViewNumber: 7)
         }
         let full = settings
         #expect(throws: SettingsRejection.tooManySubscriptions) {
-            try full.applying(.subscribe(makeSubscription("another")), in: 7)
+            try full.applying(.subscribe(makeSubscription("another")), forViewNumber: 7)
         }
         #expect(
-            try full.applying(.subscribe(makeSubscription("s7", "b")), in: 7).subscriptions.count
+            try full.applying(.subscribe(makeSubscription("s7", "b")), forViewNumber: 7).subscriptions.count
                 == Limits.subscriptions)
         var large = ClusterSettings()
         let fitting = Limits.subscriptionBytes / (Limits.subscribedTaskBytes + 32)
         for number in 0..<fitting {
             large = try large.applying(
-                .subscribe(makeSubscription("s\(number)", bytes: Limits.subscribedTaskBytes)), in: 7)
+                .subscribe(makeSubscription("s\(number)", bytes: Limits.subscribedTaskBytes)), forViewNumber: 7)
         }
         let most = large
         #expect(throws: SettingsRejection.tooManySubscriptions) {
-            try most.applying(.subscribe(makeSubscription("another", bytes: Limits.subscribedTaskBytes)), in: 7)
+            try most.applying(
+                .subscribe(makeSubscription("another", bytes: Limits.subscribedTaskBytes)), forViewNumber: 7)
         }
         #expect(throws: SettingsRejection.invalid) {
             try ClusterSettings().applying(
-                .subscribe(makeSubscription("big", bytes: Limits.subscribedTaskBytes + 1)), in: 7)
+                .subscribe(makeSubscription("big", bytes: Limits.subscribedTaskBytes + 1)), forViewNumber: 7)
         }
     }
 }

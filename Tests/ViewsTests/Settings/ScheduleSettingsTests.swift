@@ -19,7 +19,7 @@ import Testing
         observed.changes = operations.enumerated().map {
             SettingsChange(id: UInt64($0.offset), view: view.number, operation: $0.element)
         }
-        return try #require(ViewPlanner.nextView(after: view, observed))
+        return try #require(ViewPlanner.nextView(after: view, given: observed))
     }
 
     private func rejections(_ view: View) -> [SettingsRejection?] { view.settings.applied.map(\.rejection) }
@@ -27,11 +27,11 @@ import Testing
     @Test func updateBumpsTheVersionAndKeepsTheCreationTime() throws {
         let made = try nextView(after: view, .schedule(makeSchedule("s")))
         try made.validate(after: view)
-        let first = try #require(made.settings.schedule("s"))
+        let first = try #require(made.settings.schedule(named: "s"))
         #expect(first.version == made.number && first.createdAt == first.since)
         #expect(made.digest != view.digest)
         let changed = try nextView(after: made, .schedule(makeSchedule("s", 60, since: 99)))
-        let second = try #require(changed.settings.schedule("s"))
+        let second = try #require(changed.settings.schedule(named: "s"))
         #expect(second.version == changed.number && second.version > first.version)
         #expect(second.createdAt == first.createdAt && second.since == Timestamp(milliseconds: 99))
         #expect(second.timing == .interval(60_000))
@@ -47,7 +47,7 @@ import Testing
     @Test func recreatedScheduleGetsANewVersion() throws {
         let made = try nextView(after: view, .schedule(makeSchedule("s")))
         let again = try nextView(after: made, .deleteSchedule("s"), .schedule(makeSchedule("s")))
-        #expect(again.settings.schedule("s")?.version == again.number)
+        #expect(again.settings.schedule(named: "s")?.version == again.number)
         let gone = try nextView(after: again, .deleteSchedule("s"), .deleteSchedule("s"))
         #expect(gone.settings.schedules == [])
         #expect(rejections(gone).suffix(2) == [nil, .unknownSchedule])
@@ -63,17 +63,20 @@ import Testing
     @Test func schedulesAreLimitedInNumberAndBytes() throws {
         var settings = ClusterSettings()
         for number in 0..<Limits.schedules {
-            settings = try settings.applying(.schedule(makeSchedule("s\(number)")), in: 7)
+            settings = try settings.applying(.schedule(makeSchedule("s\(number)")), forViewNumber: 7)
         }
         #expect(throws: SettingsRejection.tooManySchedules) {
-            try settings.applying(.schedule(makeSchedule("t")), in: 7)
+            try settings.applying(.schedule(makeSchedule("t")), forViewNumber: 7)
         }
-        #expect(try settings.applying(.schedule(makeSchedule("s5", 60)), in: 8).schedules.count == Limits.schedules)
+        #expect(
+            try settings.applying(.schedule(makeSchedule("s5", 60)), forViewNumber: 8).schedules.count
+                == Limits.schedules)
         var large = ClusterSettings()
         while true {
             let name = "s\(large.schedules.count)"
             do throws(SettingsRejection) {
-                large = try large.applying(.schedule(makeSchedule(name, bytes: Limits.scheduledTaskBytes)), in: 7)
+                large = try large.applying(
+                    .schedule(makeSchedule(name, bytes: Limits.scheduledTaskBytes)), forViewNumber: 7)
             } catch {
                 #expect(error == .schedulesTooLarge)
                 break

@@ -36,20 +36,20 @@ struct ClientOptions: ParsableArguments {
         credentials.install()
         if let url = node ?? ProcessInfo.processInfo.environment["APUS_URL"], !url.isEmpty {
             // Several URLs are separated by commas, as in the client libraries.
-            let nodes = try url.split { $0 == "," || $0.isWhitespace }.map { try Self.normalizedURL(String($0)) }
-            try credentials.requireSecureTransport(to: nodes)
+            let nodes = try url.split { $0 == "," || $0.isWhitespace }.map { try Self.parseNodeURL(String($0)) }
+            try credentials.requireSecureTransport(toNodeURLs: nodes)
             return ClusterClient(nodes: nodes)
         }
-        return try Self.makeLocalClient()
+        return try Self.makeLocalClusterClient()
     }
 
     /// Creates a client for a long-running command, which must keep working while nodes join and leave.
     func makeWatchClient() throws -> WatchClient {
         guard isLocal else { return WatchClient(try makeClient()) }
-        return WatchClient(try makeClient(), refresh: { try Self.makeLocalClient() })
+        return WatchClient(try makeClient(), refresh: { try Self.makeLocalClusterClient() })
     }
 
-    private static func makeLocalClient() throws -> ClusterClient {
+    private static func makeLocalClusterClient() throws -> ClusterClient {
         // Stopped nodes are skipped, because another cluster may now be using their ports.
         let running = try LocalClusterDirectory().requireState().nodes.filter { $0.process?.isAlive == true }
         return ClusterClient(nodes: running.map(\.url))
@@ -58,7 +58,7 @@ struct ClientOptions: ParsableArguments {
     var isLocal: Bool { node == nil && (ProcessInfo.processInfo.environment["APUS_URL"] ?? "").isEmpty }
 
     /// Validates a node URL, adds `http://` if the scheme is missing, and removes a trailing slash.
-    static func normalizedURL(_ text: String) throws -> String {
+    static func parseNodeURL(_ text: String) throws -> String {
         let url = text.contains("://") ? text : "http://" + text
         guard let parts = URLComponents(string: url), parts.scheme == "http" || parts.scheme == "https",
             let host = parts.host, !host.isEmpty, parts.path.isEmpty || parts.path == "/", parts.query == nil

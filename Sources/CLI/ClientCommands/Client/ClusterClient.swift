@@ -27,24 +27,26 @@ struct ClusterClient: Sendable {
 
     /// The shared HTTP client. It lives as long as the process and is never shut down.
     static let httpClient = Result {
-        // Python and most programs that use OpenSSL read a private CA from the same variable.
+        // `SSL_CERT_FILE` names a private certificate authority, as it does for Python and most programs that use
+        // OpenSSL.
         let authorities = ProcessInfo.processInfo.environment["SSL_CERT_FILE"].flatMap { $0.isEmpty ? nil : $0 }
         return try HTTPClient(name: "apus-client", authorities: authorities)
     }
 
-    static func isNodeReady(_ node: String) async -> Bool {
-        // Dropped: a node that does not respond is not ready.
-        (try? await send(.get, "/readyz", to: node, timeout: probeTimeout).status) == 200
+    static func isNodeReady(at nodeURL: String) async -> Bool {
+        // Dropped: the request error, because a node that does not respond counts as not ready.
+        (try? await send(.get, "/readyz", to: nodeURL, timeout: probeTimeout).status) == 200
     }
 
     /// Returns the reason that a node reports for not being ready, or nil if the node is ready or gives no reason.
-    static func notReadyReason(of node: String) async -> String? {
-        // Dropped: the caller reports its own error without the reason.
-        guard let response = try? await send(.get, "/readyz", to: node, timeout: probeTimeout), response.status != 200
+    static func fetchNotReadyReason(from nodeURL: String) async -> String? {
+        // Dropped: the request error, because the reason is only an optional detail of the caller's message.
+        guard let response = try? await send(.get, "/readyz", to: nodeURL, timeout: probeTimeout),
+            response.status != 200
         else {
             return nil
         }
-        // Dropped: the caller reports its own error without the reason.
+        // Dropped: the decoding error, because the reason is only an optional detail of the caller's message.
         return (try? response.decodeBodyIgnoringStatus(as: ProblemDocument.self))?.detail
     }
 
@@ -62,26 +64,27 @@ struct ClusterClient: Sendable {
 
     /// Sends one request to one node. Throws a `CommandFailure` if no response arrives within `timeout`.
     static func send(
-        _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil,
-        type: String = "application/json", timeout: Duration
+        _ method: HTTPRequest.Method, _ path: String, to nodeURL: String, body: [UInt8]? = nil,
+        contentType: String = "application/json", timeout: Duration
     ) async throws -> Response {
         do {
-            return try await sendRaw(method, path, to: node, body: body, type: type, timeout: timeout)
+            return try await sendThrowingTransportError(
+                method, path, to: nodeURL, body: body, contentType: contentType, timeout: timeout)
         } catch let transportError as TransportError {
             throw transportError.failure
         }
     }
 
     /// Sends one request to one node. Throws `TransportError` if no response arrives, or `CancellationError`.
-    static func sendRaw(
-        _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil,
-        type: String = "application/json", timeout: Duration
+    static func sendThrowingTransportError(
+        _ method: HTTPRequest.Method, _ path: String, to nodeURL: String, body: [UInt8]? = nil,
+        contentType type: String = "application/json", timeout: Duration
     ) async throws -> Response {
         var headers: HTTPFields = [.accept: "application/json"]
         if body != nil { headers[.contentType] = type }
-        try Credentials.current.addAuthorization(&headers, for: node)
+        try Credentials.current.addAuthorization(to: &headers, forNodeURL: nodeURL)
         var httpRequest = OutboundRequest(
-            method, node + path, headers: headers, body: body, timeout: timeout, maxResponseBytes: maxResponseBytes)
+            method, nodeURL + path, headers: headers, body: body, timeout: timeout, maxResponseBytes: maxResponseBytes)
         httpRequest.connectTimeout = .seconds(2)
         let client = try httpClient.get()
         do throws(ApusWebClient.TransferError) {
@@ -89,22 +92,23 @@ struct ClusterClient: Sendable {
             guard !response.isTruncated else {
                 throw .broken("the response is larger than \(ByteSize.format(maxResponseBytes))")
             }
-            return Response(status: UInt(response.status), body: response.body, url: node)
+            return Response(status: UInt(response.status), body: response.body, url: nodeURL)
         } catch {
             switch error {
             case .cancelled: throw CancellationError()
             case .timedOut(let isSent):
-                throw TransportError("\(node) did not respond within \(timeout.argumentText)", mayHaveArrived: isSent)
+                throw TransportError(
+                    "\(nodeURL) did not respond within \(timeout.argumentText)", mayHaveArrived: isSent)
             case .unreachable, .unknownHost, .refused:
-                throw TransportError("cannot connect to \(node)", mayHaveArrived: false)
+                throw TransportError("cannot connect to \(nodeURL)", mayHaveArrived: false)
             case .insecure(let reason):
                 var transportError = TransportError(
-                    "TLS connection to \(node) failed: \(reason); to trust a private certificate authority, set SSL_CERT_FILE",
+                    "TLS connection to \(nodeURL) failed: \(reason); to trust a private certificate authority, set SSL_CERT_FILE",
                     mayHaveArrived: false)
                 transportError.failure.isTLSFailure = true
                 throw transportError
             case .broken(let reason):
-                throw TransportError("the request to \(node) failed: \(reason)", mayHaveArrived: true)
+                throw TransportError("the request to \(nodeURL) failed: \(reason)", mayHaveArrived: true)
             }
         }
     }
@@ -117,15 +121,16 @@ struct ClusterClient: Sendable {
     /// If no response is acceptable, returns the first one that arrived. Throws if no node responds in time.
     func fetchFirstAcceptableResponse(
         _ path: String, within timeout: Duration = ClusterClient.probeTimeout,
-        _ isAcceptable: @escaping @Sendable (Response) -> Bool
+        where isAcceptable: @escaping @Sendable (Response) -> Bool
     ) async throws -> Response {
         var tlsFailure: CommandFailure?
         let response = await withTaskGroup(of: Result<Response, any Error>.self) { group in
-            for node in nodes {
-                let timeout = node.hasPrefix("https:") ? timeout + Self.handshakeTimeout : timeout
+            for nodeURL in nodes {
+                let timeout = nodeURL.hasPrefix("https:") ? timeout + Self.handshakeTimeout : timeout
                 group.addTask {
                     do {
-                        return .success(try await Self.sendRaw(.get, path, to: node, timeout: timeout))
+                        return .success(
+                            try await Self.sendThrowingTransportError(.get, path, to: nodeURL, timeout: timeout))
                     } catch {
                         return .failure(error)
                     }
@@ -169,7 +174,7 @@ struct ClusterClient: Sendable {
     }
 
     /// Deletes a resource. The response to a successful request has no body.
-    func delete(_ path: String, timeout: Duration = .seconds(12)) async throws -> Response {
+    func deleteResource(at path: String, timeout: Duration = .seconds(12)) async throws -> Response {
         let response = try await Self.send(.delete, path, to: try await findReachableNodeURL(), timeout: timeout)
         guard response.status == 204 else { throw response.problem }
         return response
@@ -196,12 +201,12 @@ extension ClusterClient.Response {
     /// The error described by the body of an unsuccessful response.
     var problem: CommandFailure {
         // A proxy in front of the node may respond with something other than a problem document.
-        // Dropped: the raw body is reported instead.
+        // Dropped: the decoding error, because the message shows the start of the raw body instead.
         guard let problem = try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)) else {
             return CommandFailure(
                 "\(url) returned HTTP \(status): \(String(decoding: body.prefix(200), as: UTF8.self))")
         }
-        var failure = CommandFailure(problem.message(arguments: CommandLine.arguments))
+        var failure = CommandFailure(problem.errorMessage(commandLineArguments: CommandLine.arguments))
         failure.problem = JSONWriter.encodedBytes(of: problem)
         return failure
     }

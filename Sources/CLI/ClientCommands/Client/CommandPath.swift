@@ -1,8 +1,8 @@
 import ApusPrimitives
 package import ArgumentParser
 
-/// The command that the leading words of a command line select. It explains mistakes that the argument parser reports only as
-/// unexpected arguments.
+/// The subcommand that the first words of a command line select. This type explains common mistakes that the argument
+/// parser would report only as "unexpected arguments".
 package struct CommandPath {
     private var command: any ParsableCommand.Type
     private var words: [String] = []
@@ -22,7 +22,7 @@ package struct CommandPath {
         command = root
         rest = arguments.drop { $0 == "help" }
         while !command.configuration.subcommands.isEmpty, let word = rest.first, !word.hasPrefix("-") {
-            guard let next = subcommand(named: word) else { throw unknownCommandError(word) }
+            guard let next = subcommand(named: word) else { throw unknownCommandError(for: word) }
             command = next
             words.append(word)
             rest = rest.dropFirst()
@@ -32,8 +32,8 @@ package struct CommandPath {
     /// A more helpful error for a command line that failed to parse. Nil if the line has none of the common mistakes.
     package var commonMistake: CommandFailure? { misplacedOptionsError ?? queueInPlaceOfNodeError }
 
-    /// The error for passing a queue name to `pause` or `resume`, which signal local nodes but are easily mistaken for
-    /// the queue commands.
+    /// The error for passing a queue name to `apus pause` or `apus resume`, which act on local nodes but are easily
+    /// mistaken for the queue commands. Nil if the command line does not have this mistake.
     private var queueInPlaceOfNodeError: CommandFailure? {
         guard words == ["pause"] || words == ["resume"], let name = rest.first, !name.hasPrefix("-"),
             LocalNodeIndex(argument: name) == nil
@@ -57,7 +57,7 @@ package struct CommandPath {
         command.configuration.subcommands.first { $0._commandName == word || $0.configuration.aliases.contains(word) }
     }
 
-    private func unknownCommandError(_ word: String) -> CommandFailure {
+    private func unknownCommandError(for word: String) -> CommandFailure {
         let subcommands = command.configuration.subcommands
         let names = subcommands.flatMap { [$0._commandName] + $0.configuration.aliases }
         let nearest = Self.synonyms[word]?.first(where: names.contains) ?? nearestName(to: word, among: names)

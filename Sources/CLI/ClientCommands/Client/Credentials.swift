@@ -24,7 +24,7 @@ struct Credentials: Sendable {
 
     init(_ environment: [String: String], isInsecure: Bool = false) throws(CommandFailure) {
         self.isInsecure = isInsecure
-        // The value often comes from a secret file, which usually ends with a newline.
+        // Trim the token, because it often comes from a secret file that ends with a newline.
         let providedToken = (environment["APUS_TOKEN"] ?? "").trimmingCharacters(in: .whitespacesAndNewlines)
         if !providedToken.isEmpty {
             guard providedToken.wholeMatch(of: /apus_[A-Za-z0-9._-]+/) != nil else {
@@ -35,7 +35,7 @@ struct Credentials: Sendable {
             token = providedToken
         } else if let setting = environment["APUS_CLUSTER_KEY"], !setting.isEmpty {
             do {
-                token = try KeyRing.read(setting: setting).first.rootToken
+                token = try KeyRing.load(fromPathOrKeys: setting).first.rootToken
             } catch {
                 throw CommandFailure("APUS_CLUSTER_KEY \(error)", code: 2)
             }
@@ -43,22 +43,23 @@ struct Credentials: Sendable {
     }
 
     /// Throws if the token would be sent unencrypted to another machine.
-    func requireSecureTransport(to nodes: [String]) throws(CommandFailure) {
-        guard token != nil, let node = nodes.first(where: { !canSendToken(to: $0) }) else { return }
+    func requireSecureTransport(toNodeURLs nodes: [String]) throws(CommandFailure) {
+        guard token != nil, let node = nodes.first(where: { !isSafeToSendToken(toNodeURL: $0) }) else { return }
         throw CommandFailure(
             "refusing to send the API token to \(node) unencrypted; use https://, or pass --insecure if you trust the network",
             code: 2)
     }
 
-    /// Adds the `Authorization` header. A node that the command discovered by itself gets no token if
-    /// `requireSecureTransport` would reject its URL.
-    func addAuthorization(_ headers: inout HTTPFields, for node: String) {
-        if let token = token ?? LocalClusterDirectory().rootToken(for: node), canSendToken(to: node) {
+    /// Adds the `Authorization` header, unless there is no token or it would travel unencrypted to another machine
+    /// without `--insecure`. This check also covers nodes that the command discovered by itself.
+    func addAuthorization(to headers: inout HTTPFields, forNodeURL node: String) {
+        if let token = token ?? LocalClusterDirectory().rootToken(forNodeURL: node), isSafeToSendToken(toNodeURL: node)
+        {
             headers[.authorization] = "Bearer \(token)"
         }
     }
 
-    private func canSendToken(to node: String) -> Bool {
+    private func isSafeToSendToken(toNodeURL node: String) -> Bool {
         guard let parts = URLComponents(string: node), let name = parts.host?.lowercased() else { return false }
         let host = name.trimmingCharacters(in: ["[", "]"])
         return isInsecure || parts.scheme == "https" || host == "localhost"

@@ -5,7 +5,7 @@ import Foundation
 /// Reads a JSON argument: inline JSON, `@FILE`, or `-` for standard input. The value is not reformatted.
 ///
 /// - Parameter subject: The name of the argument in error messages, such as `the payload`.
-func readJSONArgument(_ text: String, as subject: String) throws -> RawJSON {
+func readJSONArgument(_ text: String, describedAs subject: String) throws -> RawJSON {
     if text == "-" { return RawJSON(try TextFile.readJSON(at: "-")) }
     if text.hasPrefix("@") { return RawJSON(try TextFile.readJSON(at: String(text.dropFirst()))) }
     do throws(JSONError) {
@@ -24,17 +24,19 @@ func readJSONArgument(_ text: String, as subject: String) throws -> RawJSON {
     }
 }
 
-/// Repairs inline JSON with a trailing comma, which the pub/sub commands have always accepted. Returns other text unchanged.
+/// Removes trailing commas from inline JSON, which the `publish` and `subscriptions` commands accept for compatibility.
+/// Returns the text unchanged if it is already valid or cannot be repaired.
 func removingTrailingCommas(_ text: String) -> String {
     let bytes = Array(text.utf8)
-    // Dropped: `readJSONArgument` reports the syntax error of text that cannot be repaired.
+    // Dropped: the syntax error, because `readJSONArgument` reports it if the text cannot be repaired.
     guard (try? TextFile.validatedJSON(in: bytes)) == nil else { return text }
-    // Dropped: `readJSONArgument` reports the syntax error.
+    // Dropped: the decoding error, because `readJSONArgument` reports the syntax error of the unchanged text.
     guard let value = try? JSONDecoder().decode(JSONValue.self, from: Data(bytes)) else { return text }
     return String(decoding: JSONWriter.encodedBytes(of: value), as: UTF8.self)
 }
 
-/// A JSON object that keeps its fields in order and leaves out those that are nil, so that the node's defaults apply.
+/// A JSON object under construction. It keeps its fields in insertion order and omits nil values, so that the node
+/// applies its defaults for them.
 struct JSONFields: JSONWritable {
     private var fields: [(key: String, value: RawJSON)] = []
 

@@ -6,7 +6,7 @@ import Foundation
 /// Parsers for option values. The argument parser prefixes their errors with the option and the rejected value.
 enum OptionValue {
     /// Parses a duration and converts it to seconds, as the API expects.
-    static func parseSeconds(_ text: String) throws -> Double {
+    static func parseDurationAsSeconds(_ text: String) throws -> Double {
         guard let duration = Duration(argument: text) else {
             throw ValidationError("expected a duration such as 500ms, 30s, 5m, 2h or 7d")
         }
@@ -15,16 +15,16 @@ enum OptionValue {
 
     /// Parses a date and time, or a duration that counts back from now. A bare number is rejected, because reading a
     /// Unix timestamp or a year as an age would make a bulk action select the wrong tasks.
-    static func parsePastTime(_ text: String) throws -> Timestamp {
+    static func parseTimeOrAge(_ text: String) throws -> Timestamp {
         guard Double(text) == nil else {
             throw ValidationError("expected a duration with a unit, such as 90s, or a time such as \(timeExamples)")
         }
-        return try parsePastTimeOrSeconds(text)
+        return try parseTimeOrAgeAllowingBareSeconds(text)
     }
 
-    /// Parses like `parsePastTime`, but also accepts a bare number of seconds, which some options have accepted since
-    /// their release.
-    static func parsePastTimeOrSeconds(_ text: String) throws -> Timestamp {
+    /// Parses a date and time, or an age such as `15m` that counts back from now. A bare number is an age in seconds,
+    /// which some options accept for compatibility.
+    static func parseTimeOrAgeAllowingBareSeconds(_ text: String) throws -> Timestamp {
         if let time = parseTimestamp(text) { return time }
         guard let age = Duration(argument: text) else {
             throw ValidationError("expected a duration such as 15m or 2h, or a time such as \(timeExamples)")
@@ -32,7 +32,7 @@ enum OptionValue {
         return Timestamp(milliseconds: max(0, Timestamp.now.milliseconds - age.milliseconds))
     }
 
-    static func parseTime(_ text: String) throws -> Timestamp {
+    static func parseAbsoluteTime(_ text: String) throws -> Timestamp {
         guard let time = parseTimestamp(text) else { throw ValidationError("expected a time such as \(timeExamples)") }
         return time
     }
@@ -54,7 +54,8 @@ enum OptionValue {
 
     private static let timeExamples = "2030-01-31T09:00:00Z or '2030-01-31 09:00' (local time)"
 
-    /// Parses RFC 3339, or a date with an optional time of day in the local time zone, as the commands print it.
+    /// Parses an RFC 3339 timestamp, or a date with an optional time of day in the local time zone. Returns nil if the
+    /// text is neither.
     private static func parseTimestamp(_ text: String) -> Timestamp? {
         if let time = Timestamp(rfc3339: text.replacing(" ", with: "T")) { return time }
         guard let match = text.wholeMatch(of: /(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?/),
@@ -78,7 +79,7 @@ extension ArgumentHelp {
     /// Returns the help text of a JSON argument.
     ///
     /// - Parameter defaultValue: Describes the value that applies if the argument is omitted.
-    static func jsonHelp(_ subject: String, default defaultValue: String = "null") -> ArgumentHelp {
+    static func jsonHelp(describing subject: String, default defaultValue: String = "null") -> ArgumentHelp {
         ArgumentHelp(
             "\(subject): JSON, @FILE to read a file, or - for standard input. (default: \(defaultValue))",
             valueName: "json")

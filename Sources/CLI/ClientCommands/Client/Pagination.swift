@@ -51,15 +51,17 @@ extension ClusterClient {
     ///
     /// - Returns: The pages merged into one, and the JSON of that page. For a single page, the JSON is the unchanged
     ///   response body.
-    func fetchList<Page: ListPage>(
-        _ path: String, _ filter: [URLQueryItem], limit: Int, as type: Page.Type
+    func fetchAndMergePages<Page: ListPage>(
+        _ path: String, filter: [URLQueryItem], limit: Int, as type: Page.Type
     ) async throws -> (page: Page, json: [UInt8]) {
-        let first = try await fetchPage(path, filter, limit: limit, after: nil, as: type)
+        let first = try await fetchPage(path, filter: filter, limit: limit, after: nil, as: type)
         var merged = first.document
         var isSinglePage = true
         while let cursor = merged.nextCursor, merged.items.count < limit {
-            var next = try await fetchPage(path, filter, limit: limit - merged.items.count, after: cursor, as: type)
-                .document
+            var next = try await fetchPage(
+                path, filter: filter, limit: limit - merged.items.count, after: cursor, as: type
+            )
+            .document
             next.items = merged.items + next.items
             next.missing = Set(merged.missing + next.missing).sorted()
             (merged, isSinglePage) = (next, false)
@@ -68,10 +70,10 @@ extension ClusterClient {
     }
 
     func fetchPage<Page: ListPage>(
-        _ path: String, _ filter: [URLQueryItem], limit: Int, after cursor: TaskID?, as type: Page.Type
+        _ path: String, filter: [URLQueryItem], limit: Int, after cursor: TaskID?, as type: Page.Type
     ) async throws -> (document: Page, response: Response) {
         let paging = queryItems([("limit", String(limit)), ("cursor", cursor?.description)])
-        return try await request(.get, requestTarget(path, filter + paging), as: type)
+        return try await request(.get, requestTarget(path: path, query: filter + paging), as: type)
     }
 }
 
@@ -80,7 +82,7 @@ func queryItems(_ parameters: [(name: String, value: String?)]) -> [URLQueryItem
     parameters.compactMap { name, value in value.map { URLQueryItem(name: name, value: $0) } }
 }
 
-func requestTarget(_ path: String, _ query: [URLQueryItem]) -> String {
+func requestTarget(path: String, query: [URLQueryItem]) -> String {
     var parts = URLComponents()
     parts.path = path
     parts.queryItems = query.isEmpty ? nil : query

@@ -26,11 +26,11 @@ struct ShortID {
         suffix = text.lowercased()
     }
 
-    /// Returns the ID of the only match. Throws if there are none or several, or if a node that was not searched could
-    /// hold another.
+    /// Returns the ID of the only match. Throws if there is no match, if there are several, or if some node could not
+    /// be searched and so may hold a further match.
     ///
-    /// - Parameter noun: The kind of object that was searched for, such as `task`.
-    func uniqueMatch(from matches: Matches, noun: String) throws(CommandFailure) -> TaskID {
+    /// - Parameter objectKind: The kind of object that was searched for, such as `task`.
+    func requireUniqueMatch(in matches: Matches, objectKind: String) throws(CommandFailure) -> TaskID {
         let list = matches.candidates.map { "\n  \($0.id)  \($0.summary)" }.joined()
         guard matches.candidates.count < 2 else {
             throw CommandFailure("short ID \(suffix) is ambiguous; use one of these full IDs:" + list)
@@ -42,7 +42,7 @@ struct ShortID {
         }
         guard let match = matches.candidates.first else {
             throw CommandFailure(
-                "no \(noun) has an ID that ends in \(suffix); a short ID is the last 8 characters of the ID, and a \(noun) "
+                "no \(objectKind) has an ID that ends in \(suffix); a short ID is the last 8 characters of the ID, and a \(objectKind) "
                     + "that finished long ago may need its full ID")
         }
         return match.id
@@ -52,67 +52,72 @@ struct ShortID {
 extension ClusterClient {
     /// Resolves a full or short ID to a task ID. The task routes also accept the ID of a workflow, so workflows are
     /// searched too.
-    func resolveTaskID(_ text: String) async throws -> TaskID {
+    func resolveTaskID(fullOrShort text: String) async throws -> TaskID {
         if let id = TaskID(text) { return id }
-        let short = try parseShortID(text, noun: "task")
-        var matches = try await findTasks(endingIn: short, at: "/api/tasks")
-        let workflows = try await findWorkflows(endingIn: short)
+        let shortID = try parseShortID(text, objectKind: "task")
+        var matches = try await findTasks(withIDEndingIn: shortID, listPath: "/api/tasks")
+        let workflows = try await findWorkflows(withIDEndingIn: shortID)
         matches.candidates += workflows.candidates
         matches.missing.formUnion(workflows.missing)
-        return try short.uniqueMatch(from: matches, noun: "task")
+        return try shortID.requireUniqueMatch(in: matches, objectKind: "task")
     }
 
-    func resolveWorkflowID(_ text: String) async throws -> TaskID {
+    func resolveWorkflowID(fullOrShort text: String) async throws -> TaskID {
         if let id = TaskID(text) { return id }
-        let short = try parseShortID(text, noun: "workflow")
-        return try short.uniqueMatch(from: try await findWorkflows(endingIn: short), noun: "workflow")
+        let shortID = try parseShortID(text, objectKind: "workflow")
+        return try shortID.requireUniqueMatch(
+            in: try await findWorkflows(withIDEndingIn: shortID), objectKind: "workflow")
     }
 
     /// Searches for tasks whose ID ends in the short ID.
     ///
     /// - Parameter path: A route that lists tasks.
-    func findTasks(endingIn short: ShortID, at path: String) async throws -> ShortID.Matches {
-        try await searchAllPages(path, for: short, as: TaskListDocument.self) {
-            ShortID.Candidate(id: $0.id, summary: "task \(truncateText($0.taskType, to: 40)), \(statusText($0.status))")
+    func findTasks(withIDEndingIn shortID: ShortID, listPath path: String) async throws -> ShortID.Matches {
+        try await searchAllPages(path, for: shortID, as: TaskListDocument.self) {
+            ShortID.Candidate(
+                id: $0.id, summary: "task \(truncateText($0.taskType, to: 40)), \(statusDisplayText($0.status))")
         }
     }
 
-    private func findWorkflows(endingIn short: ShortID) async throws -> ShortID.Matches {
-        try await searchAllPages("/api/workflows", for: short, as: WorkflowListDocument.self) {
+    private func findWorkflows(withIDEndingIn shortID: ShortID) async throws -> ShortID.Matches {
+        try await searchAllPages("/api/workflows", for: shortID, as: WorkflowListDocument.self) {
             ShortID.Candidate(
                 id: $0.id, summary: "workflow \(truncateText($0.name ?? "without a name", to: 40)), \($0.status)")
         }
     }
 
-    /// Searches all pages of a list. The text search also matches metadata and errors, so a second match may be on the
-    /// last page.
+    /// Searches every page of a list for IDs that end in the short ID. The server's text search also matches metadata
+    /// and errors, so real matches may be spread over many pages.
     private func searchAllPages<Page: ListPage>(
-        _ path: String, for short: ShortID, as type: Page.Type, _ describe: (Page.Item) -> ShortID.Candidate
+        _ path: String, for shortID: ShortID, as type: Page.Type, _ makeCandidate: (Page.Item) -> ShortID.Candidate
     ) async throws -> ShortID.Matches {
-        let filter = [URLQueryItem(name: "text", value: short.suffix)]
+        let filter = [URLQueryItem(name: "text", value: shortID.suffix)]
         var matches = ShortID.Matches()
         var cursor: TaskID?
         do {
             repeat {
-                let found = try await fetchPage(path, filter, limit: Limits.pageTasks, after: cursor, as: type).document
-                matches.candidates += found.items.map(describe).filter { $0.id.description.hasSuffix(short.suffix) }
+                let found = try await fetchPage(path, filter: filter, limit: Limits.pageTasks, after: cursor, as: type)
+                    .document
+                matches.candidates += found.items.map(makeCandidate).filter {
+                    $0.id.description.hasSuffix(shortID.suffix)
+                }
                 matches.missing.formUnion(found.missing)
                 cursor = found.nextCursor
             } while cursor != nil
         } catch var failure as CommandFailure where failure.problem != nil {
-            // A token may be allowed to read one task without being allowed to list tasks.
-            failure.message = "cannot resolve short ID \(short.suffix), so use the full ID: \(failure.message)"
+            // Suggest the full ID, because an API token may be allowed to read one task but not to list tasks.
+            failure.message = "cannot resolve short ID \(shortID.suffix), so use the full ID: \(failure.message)"
             throw failure
         }
         return matches
     }
 
-    private func parseShortID(_ text: String, noun: String) throws(CommandFailure) -> ShortID {
-        guard let short = ShortID(text) else {
+    private func parseShortID(_ text: String, objectKind: String) throws(CommandFailure) -> ShortID {
+        guard let shortID = ShortID(text) else {
             throw CommandFailure(
-                "`\(truncateText(text, to: 60))` is not a \(noun) ID; expected a UUID such as 01980f4e-5b6a-7c3d-8e9f-0123456789ab, "
+                "`\(truncateText(text, to: 60))` is not a \(objectKind) ID; expected a UUID such as 01980f4e-5b6a-7c3d-8e9f-0123456789ab, "
                     + "or its last 8 characters")
         }
-        return short
+        return shortID
     }
 }

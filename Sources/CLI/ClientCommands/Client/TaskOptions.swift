@@ -15,7 +15,7 @@ struct TaskOptions: ParsableArguments {
 
     @Option(
         help: .durationHelp("The time limit for each attempt. (default: the queue's setting, or 5m)"),
-        transform: OptionValue.parseSeconds)
+        transform: OptionValue.parseDurationAsSeconds)
     var timeout: Double?
 
     @Option(help: "The number of retries after the first attempt. (default: the queue's setting, or 3)")
@@ -26,10 +26,10 @@ struct TaskOptions: ParsableArguments {
             "How the delay between retries grows: exponential, linear, fixed or none.", valueName: "strategy"))
     var backoff: String?
 
-    @Option(help: .durationHelp("The delay before the first retry."), transform: OptionValue.parseSeconds)
+    @Option(help: .durationHelp("The delay before the first retry."), transform: OptionValue.parseDurationAsSeconds)
     var backoffBase: Double?
 
-    @Option(help: .durationHelp("The maximum delay between retries."), transform: OptionValue.parseSeconds)
+    @Option(help: .durationHelp("The maximum delay between retries."), transform: OptionValue.parseDurationAsSeconds)
     var backoffMax: Double?
 
     @Option(
@@ -39,7 +39,7 @@ struct TaskOptions: ParsableArguments {
 
     @Option(
         help: .durationHelp("Expire the task if it has not started within this time."),
-        transform: OptionValue.parseSeconds)
+        transform: OptionValue.parseDurationAsSeconds)
     var expiresIn: Double?
 
     @Option(
@@ -49,7 +49,7 @@ struct TaskOptions: ParsableArguments {
 
     @Option(
         name: .customLong("result-ttl"), help: .durationHelp("How long to keep the result or error."),
-        transform: OptionValue.parseSeconds)
+        transform: OptionValue.parseDurationAsSeconds)
     var resultTTL: Double?
 
     @Option(
@@ -71,7 +71,7 @@ struct TaskOptions: ParsableArguments {
     var submittedBy: String?
 
     /// Builds the JSON fields of a task. Validation is left to the node.
-    func taskFields(_ type: String, payload: String? = nil) throws -> JSONFields {
+    func taskFields(taskType type: String, payload: String? = nil) throws -> JSONFields {
         var retry = JSONFields("backoff", backoff)
         retry.add("base", backoffBase)
         retry.add("max", backoffMax)
@@ -80,7 +80,7 @@ struct TaskOptions: ParsableArguments {
         for (key, value) in metadata { labels.add(key, value) }
 
         var task = JSONFields("task_type", type)
-        task.add("payload", try payload.map { try readJSONArgument($0, as: "the payload") })
+        task.add("payload", try payload.map { try readJSONArgument($0, describedAs: "the payload") })
         task.add("queue", queue)
         task.add("priority", priority)
         task.add("timeout", timeout)

@@ -16,27 +16,27 @@ package enum TextFile {
         return Data(text.utf8)
     }
 
-    /// Reads a whole file or pipe of at most `limit` bytes.
+    /// Reads a whole file or pipe. Throws if it is larger than `maxBytes`.
     ///
     /// - Parameter path: The file to read, or `-` for standard input.
-    static func contents(of path: String, limit: Int) throws -> Data {
+    static func readContents(of path: String, maxBytes: Int) throws -> Data {
         let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
-        func readError() -> ValidationError {
+        func cannotReadError() -> ValidationError {
             let reason = String(cString: strerror(errno))
             return ValidationError(
                 "cannot read \(path.isEmpty ? "a file without a name" : displayName(of: path)): \(reason)")
         }
-        guard descriptor >= 0 else { throw readError() }
+        guard descriptor >= 0 else { throw cannotReadError() }
         defer { if path != "-" { close(descriptor) } }
         var contents = Data()
         var buffer = [UInt8](repeating: 0, count: 1 << 16)
         while true {
             let count = read(descriptor, &buffer, 1 << 16)
             if count == 0 { return contents }
-            guard count > 0 || errno == EINTR else { throw readError() }
+            guard count > 0 || errno == EINTR else { throw cannotReadError() }
             if count > 0 { contents.append(buffer, count: count) }
-            guard contents.count <= limit else {
-                throw CommandFailure("\(displayName(of: path)) is too large; the limit is \(limit) bytes")
+            guard contents.count <= maxBytes else {
+                throw CommandFailure("\(displayName(of: path)) is too large; the limit is \(maxBytes) bytes")
             }
         }
     }
@@ -45,8 +45,8 @@ package enum TextFile {
     ///
     /// - Parameter path: The file to read, or `-` for standard input.
     static func readJSON(at path: String) throws -> [UInt8] {
-        // UTF-16 can take twice the bytes of the largest request body.
-        let bytes = Array(convertToUTF8(try contents(of: path, limit: 2 * Limits.bodyBytes)))
+        // Allow twice the maximum request size, because a UTF-16 file can be twice as large as its UTF-8 form.
+        let bytes = Array(convertToUTF8(try readContents(of: path, maxBytes: 2 * Limits.bodyBytes)))
         guard bytes.contains(where: { $0 > 0x20 }) else {
             throw CommandFailure("\(displayName(of: path)) is empty; expected JSON")
         }
@@ -59,16 +59,16 @@ package enum TextFile {
             // In valid JSON a carriage return can only be whitespace, so this turns CRLF into LF and changes no value.
             return try validatedJSON(in: bytes).filter { $0 != 0x0D }
         } catch {
-            throw CommandFailure(syntaxErrorMessage(error.reason, at: error.offset, in: bytes, of: path))
+            throw CommandFailure(syntaxErrorMessage(error.reason, atOffset: error.offset, in: bytes, path: path))
         }
     }
 
     /// Validates a JSON document, and returns it without a byte order mark or surrounding whitespace.
     static func validatedJSON(in bytes: [UInt8]) throws(JSONError) -> [UInt8] {
-        // The node enforces its own limit on the depth, and names the field.
+        // Allow deeper nesting than the node does, so that the node reports the violation with the name of the field.
         var parser = JSONPullParser(bytes, maximumDepth: 4 * Limits.jsonDepth)
         let range = try parser.skipValue()
-        try parser.expectEndOfInput()
+        try parser.requireEndOfInput()
         return Array(bytes[range])
     }
 
@@ -76,7 +76,7 @@ package enum TextFile {
     ///
     /// - Parameter firstLine: The line number at which `bytes` starts.
     static func syntaxErrorMessage(
-        _ reason: String, at offset: Int, in bytes: [UInt8], of path: String, firstLine: Int = 1
+        _ reason: String, atOffset offset: Int, in bytes: [UInt8], path: String, firstLine: Int = 1
     ) -> String {
         let lines = bytes.prefix(offset).split(separator: 0x0A, omittingEmptySubsequences: false)
         let column = String(decoding: lines.last ?? [], as: UTF8.self).unicodeScalars.count + 1

@@ -10,18 +10,18 @@ private protocol ContainsUserJSON {
     /// The paths of the user-supplied values in the document. `*` matches every element of an array.
     static var userJSONPaths: [[String]] { get }
 
-    mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON)
+    mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON)
 }
 
 extension ClusterClient.Response {
-    /// Decodes the body like `document(as:)`, but preserves payloads and results byte for byte as the cluster stores
-    /// them.
+    /// Decodes the body of a successful response, and preserves payloads and results byte for byte as the cluster
+    /// stores them.
     func decodePreservingUserJSON<Document: Decodable>(as type: Document.Type) throws -> Document {
         guard (200..<300).contains(status), let container = type as? any ContainsUserJSON.Type else {
             return try decodeSuccessBody(as: type)
         }
         var parser = JSONPullParser(body, maximumDepth: 5 * Limits.jsonDepth)
-        // Dropped: decoding reports a response that is not JSON.
+        // Dropped: the parse error, because `decodeSuccessBody` then reports that the response is not valid JSON.
         guard let ranges = try? parser.valueRanges(at: container.userJSONPaths) else {
             return try decodeSuccessBody(as: type)
         }
@@ -31,7 +31,7 @@ extension ClusterClient.Response {
         }
         let decoded = try masked.decodeSuccessBody(as: type)
         guard var restored = decoded as? any ContainsUserJSON else { return decoded }
-        restored.replaceUserJSON { placeholder in
+        restored.restoreUserJSON { placeholder in
             Int(placeholder.text).map { RawJSON(Array(body[ranges[$0]])) } ?? placeholder
         }
         return restored as? Document ?? decoded
@@ -41,7 +41,7 @@ extension ClusterClient.Response {
 extension JSONPullParser {
     /// Reads the next value, and returns the byte ranges of the non-null values at `paths`, in ascending order.
     fileprivate mutating func valueRanges(at paths: [[String]]) throws(JSONError) -> [Range<Int>] {
-        func childPaths(_ step: String) -> [[String]] {
+        func remainingPaths(afterKey step: String) -> [[String]] {
             paths.filter { $0.first == step }.map { Array($0.dropFirst()) }
         }
         let kind = try peekValueKind()
@@ -54,10 +54,14 @@ extension JSONPullParser {
         var isFirst = true
         if kind == .object {
             try beginObject()
-            while let key = try nextKey(isFirst: &isFirst) { found += try valueRanges(at: childPaths(key)) }
+            while let key = try readNextKey(isFirst: &isFirst) {
+                found += try valueRanges(at: remainingPaths(afterKey: key))
+            }
         } else {
             try beginArray()
-            while try advanceToNextElement(isFirst: &isFirst) { found += try valueRanges(at: childPaths("*")) }
+            while try advanceToNextElement(isFirst: &isFirst) {
+                found += try valueRanges(at: remainingPaths(afterKey: "*"))
+            }
         }
         return found
     }
@@ -68,17 +72,17 @@ extension TaskDocument: ContainsUserJSON {
         [["payload"], ["result"], ["checkpoint"], ["parents", "*", "result"], ["awaited", "*", "result"]]
     }
 
-    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
         func withOriginalResults(_ parents: [Parent]) -> [Parent] {
             parents.map { parent in
                 var parent = parent
-                parent.result = parent.result.map(original)
+                parent.result = parent.result.map(originalForPlaceholder)
                 return parent
             }
         }
-        payload = payload.map(original)
-        result = result.map(original)
-        checkpoint = checkpoint.map(original)
+        payload = payload.map(originalForPlaceholder)
+        result = result.map(originalForPlaceholder)
+        checkpoint = checkpoint.map(originalForPlaceholder)
         parents = withOriginalResults(parents)
         awaited = awaited.map(withOriginalResults)
     }
@@ -87,29 +91,31 @@ extension TaskDocument: ContainsUserJSON {
 extension ScheduleDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["task", "payload"]] }
 
-    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
-        task.payload = task.payload.map(original)
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+        task.payload = task.payload.map(originalForPlaceholder)
     }
 }
 
 extension SchedulesDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["schedules", "*", "task", "payload"]] }
 
-    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
-        for index in schedules.indices { schedules[index].replaceUserJSON(original) }
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+        for index in schedules.indices { schedules[index].restoreUserJSON(using: originalForPlaceholder) }
     }
 }
 
 extension SubscriptionDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["task"]] }
 
-    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) { task = original(task) }
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+        task = originalForPlaceholder(task)
+    }
 }
 
 extension SubscriptionsDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["subscriptions", "*", "task"]] }
 
-    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
-        for index in subscriptions.indices { subscriptions[index].replaceUserJSON(original) }
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+        for index in subscriptions.indices { subscriptions[index].restoreUserJSON(using: originalForPlaceholder) }
     }
 }

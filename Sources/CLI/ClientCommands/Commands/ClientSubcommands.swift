@@ -70,9 +70,10 @@ struct TasksCommand: ParsableCommand {
 /// Validates node settings as a node would at startup. The server implements this protocol, because it defines the
 /// rules.
 package protocol NodeSettingsValidator: SendableMetatype {
-    /// Returns the settings in the form that every release accepts: under their released names, and with numbers that
-    /// have no unit. Throws if a node would not start with them.
+    /// Returns the settings in a form that older releases also accept: under their original names, and with numbers
+    /// that have no unit suffix. Throws if a node would not start with these settings.
     ///
-    /// - Parameter options: The values of the given flags, by the key or alias that each flag uses.
-    static func releasedSettings(from options: [String: String]) throws -> [String: String]
+    /// - Parameter options: The value of each flag that the user gave, keyed by the setting name or alias that the flag
+    ///   uses.
+    static func backwardCompatibleSettings(from options: [String: String]) throws -> [String: String]
 }

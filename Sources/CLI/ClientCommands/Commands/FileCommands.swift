@@ -13,7 +13,8 @@ struct UploadCommand: AsyncParsableCommand {
     @Option(help: "The file's media type, such as image/png.")
     var type = "application/octet-stream"
 
-    @Option(help: .durationHelp("How long to keep the file. (default: 1d)"), transform: OptionValue.parseSeconds)
+    @Option(
+        help: .durationHelp("How long to keep the file. (default: 1d)"), transform: OptionValue.parseDurationAsSeconds)
     var ttl: Double?
 
     @OptionGroup var options: CommonOptions
@@ -23,12 +24,12 @@ struct UploadCommand: AsyncParsableCommand {
             ("name", file == "-" ? nil : URL(filePath: file).lastPathComponent),
             ("ttl", ttl.map { String(Int($0.rounded(.up))) }),
         ])
-        let content = Array(try TextFile.contents(of: file, limit: Limits.fileBytes))
+        let content = Array(try TextFile.readContents(of: file, maxBytes: Limits.fileBytes))
         let response = try await ClusterClient.send(
-            .post, requestTarget("/api/files", query),
+            .post, requestTarget(path: "/api/files", query: query),
             to: try await options.cluster.makeClient().findReachableNodeURL(),
             body: content,
-            type: type,
+            contentType: type,
             timeout: .seconds(120))
         let stored = try response.decodeSuccessBody(as: FileDocument.self)
         options.printResponse(response, orMessage: "\(stored.id)")
@@ -49,7 +50,7 @@ struct DownloadCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try options.cluster.makeClient()
-        let id = try await client.resolveTaskID(id)
+        let id = try await client.resolveTaskID(fullOrShort: id)
         let response = try await ClusterClient.send(
             .get, "/api/files/\(id)", to: try await client.findReachableNodeURL(), timeout: .seconds(120))
         guard response.status == 200 else { throw response.problem }

@@ -14,17 +14,17 @@ struct QueuesCommand: AsyncParsableCommand {
         ],
         defaultSubcommand: ListQueuesCommand.self, aliases: ["queue"])
 
-    /// Changes a queue's settings, and prints the resulting settings. A queue may be configured before its first task,
-    /// which is indistinguishable from a misspelled name.
+    /// Changes a queue's settings, and prints the resulting settings. An unknown queue only causes a warning by
+    /// default, because a queue may be configured before its first task.
     ///
     /// - Parameter rejectsTypos: If true, throws for an unknown queue whose name is similar to an existing one.
     static func updateSettings(
-        _ queue: String, _ fields: [String: JSONValue], _ options: CommonOptions, action: String,
+        ofQueue queue: String, fields: [String: JSONValue], options: CommonOptions, confirmationWord: String,
         rejectsTypos: Bool = false
     ) async throws {
-        let path = try escapedPathSegment(queue, "queue")
+        let path = try escapedPathSegment(queue, objectKind: "queue")
         let client = try options.cluster.makeClient()
-        // Dropped: the change must go through even if a degraded cluster cannot list its queues.
+        // Dropped: the error from listing queues, because the list only detects typos and must not block the change.
         let known = try? await client.request(.get, "/api/queues", as: QueuesDocument.self).0.queues.map(\.name)
         if rejectsTypos, let known, !known.contains(queue), let nearest = nearestName(to: queue, among: known) {
             throw CommandFailure(
@@ -35,10 +35,11 @@ struct QueuesCommand: AsyncParsableCommand {
             .patch, "/api/queues/\(path)", body: JSONWriter.encodedBytes(of: JSONValue.object(fields)),
             timeout: .seconds(12),
             as: QueueSettingsDocument.self)
-        let summary = describe(settings)
-        let hasOtherSettings = summary != "-" && (summary != "paused" || action != "paused")
+        let summary = formatSettings(settings)
+        let hasOtherSettings = summary != "-" && (summary != "paused" || confirmationWord != "paused")
         options.printResponse(
-            response, orMessage: "Queue \(queue) \(action)." + (hasOtherSettings ? " Settings: \(summary)" : ""))
+            response,
+            orMessage: "Queue \(queue) \(confirmationWord)." + (hasOtherSettings ? " Settings: \(summary)" : ""))
         if let known, !known.contains(queue) {
             let hint = nearestName(to: queue, among: known).map { "; did you mean `\($0)`?" } ?? ""
             printWarning("queue `\(queue)` has not received any task yet\(hint)")
@@ -46,7 +47,7 @@ struct QueuesCommand: AsyncParsableCommand {
     }
 
     /// Formats the non-default settings in the syntax of `queues set`.
-    static func describe(_ settings: QueueSettingsDocument) -> String {
+    static func formatSettings(_ settings: QueueSettingsDocument) -> String {
         var parts: [String] = []
         if settings.isPaused { parts.append("paused") }
         if let length = settings.maxLength { parts.append("max_length=\(length)") }
@@ -92,7 +93,7 @@ extension QueuesCommand {
             guard !queues.queues.isEmpty else { return ["No queues found. A queue appears with its first task."] }
             var table = Table(columns: [.init(title: "queue")])
             table.columns += Self.statusColumns.enumerated().map {
-                .init(title: statusText($1), isRightAligned: true, dropPriority: $0 < 2 ? 0 : $0)
+                .init(title: statusDisplayText($1), isRightAligned: true, dropPriority: $0 < 2 ? 0 : $0)
             }
             table.columns.append(.init(title: "oldest", isRightAligned: true))
             table.columns += [
@@ -110,7 +111,7 @@ extension QueuesCommand {
                 cells.append(Table.Cell(Self.formatRounded(queue.recent.completionRate)))
                 cells.append(Table.Cell(queue.recent.wait.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
                 cells.append(Table.Cell(queue.recent.run.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
-                cells.append(Table.Cell(truncateText(QueuesCommand.describe(queue.settings), to: 40)))
+                cells.append(Table.Cell(truncateText(QueuesCommand.formatSettings(queue.settings), to: 40)))
                 table.rows.append(cells)
             }
             var lines = table.renderLines(width: terminal.columns ?? 120, terminal: terminal)
@@ -143,7 +144,7 @@ extension QueuesCommand {
 
         func run() async throws {
             let (document, response) = try await options.cluster.makeClient().request(
-                .get, "/api/queues/\(try escapedPathSegment(queue, "queue"))", as: QueueDocument.self)
+                .get, "/api/queues/\(try escapedPathSegment(queue, objectKind: "queue"))", as: QueueDocument.self)
             options.printResponse(response, orLines: Self.renderLines(of: document))
         }
 
@@ -153,17 +154,17 @@ extension QueuesCommand {
                 return "p50 \(ListQueuesCommand.formatRounded(p50))s, p95 \(ListQueuesCommand.formatRounded(p95))s"
             }
             let counts = ListQueuesCommand.statusColumns.filter { queue.depth[$0, default: 0] > 0 }
-                .map { "\(queue.depth[$0, default: 0]) \(statusText($0))" }
+                .map { "\(queue.depth[$0, default: 0]) \(statusDisplayText($0))" }
             let recent = queue.recent
             let rates =
                 "\(ListQueuesCommand.formatRounded(recent.arrivalRate))/s in, \(ListQueuesCommand.formatRounded(recent.completionRate))/s out"
-            let settings = QueuesCommand.describe(queue.settings)
+            let settings = QueuesCommand.formatSettings(queue.settings)
             let breakers = (queue.heldTypes ?? []).joined(separator: ", ")
-            return fieldLines([
+            return alignedFieldLines([
                 ("name", queue.name), ("status", queue.settings.isPaused ? "paused" : "active"),
                 ("tasks", counts.isEmpty ? "none" : counts.joined(separator: ", ")),
                 ("waiting", TaskCountText.waitReasonSummary(queue.waiting ?? [:])),
-                ("oldest", queue.oldestAgeSeconds.map { formatAge($0) }),
+                ("oldest", queue.oldestAgeSeconds.map { formatAge(seconds: $0) }),
                 ("rate", rates), ("wait time", formatPercentiles(recent.wait)),
                 ("run time", formatPercentiles(recent.run)),
                 ("breaker", breakers.isEmpty ? nil : "open for \(breakers)"),
@@ -186,11 +187,11 @@ extension QueuesCommand {
 
         @OptionGroup var options: CommonOptions
 
-        /// Pauses the queue. Scripts pause queues before their first task and cannot react to a hint about `--new`, so
-        /// they get only a warning.
+        /// Pauses the queue. A name that looks like a typo is an error only on a terminal. A script gets a warning
+        /// instead, because it may deliberately pause a queue that has no tasks yet.
         func run() async throws {
             try await QueuesCommand.updateSettings(
-                queue, ["paused": .bool(true)], options, action: "paused",
+                ofQueue: queue, fields: ["paused": .bool(true)], options: options, confirmationWord: "paused",
                 rejectsTypos: !new && Terminal.output.isInteractive)
         }
     }
@@ -205,7 +206,8 @@ extension QueuesCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            try await QueuesCommand.updateSettings(queue, ["paused": .bool(false)], options, action: "resumed")
+            try await QueuesCommand.updateSettings(
+                ofQueue: queue, fields: ["paused": .bool(false)], options: options, confirmationWord: "resumed")
         }
     }
 
@@ -238,7 +240,8 @@ extension QueuesCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            try await QueuesCommand.updateSettings(queue, try Self.parseSettings(settings), options, action: "updated")
+            try await QueuesCommand.updateSettings(
+                ofQueue: queue, fields: try Self.parseSettings(settings), options: options, confirmationWord: "updated")
         }
 
         /// Parses `KEY=VALUE` arguments. The server validates the values, and lists the valid keys in its error.
@@ -255,7 +258,7 @@ extension QueuesCommand {
                 else {
                     throw ValidationError("`\(setting)` is not a setting; expected KEY=VALUE, such as concurrency=4")
                 }
-                let json = try parseValue(of: key, String(parts[1]))
+                let json = try parseValue(ofSetting: key, from: String(parts[1]))
                 if key == "backoff" {
                     fields["retry"] = json == .null ? .null : .object(["backoff": json])
                 } else {
@@ -265,7 +268,7 @@ extension QueuesCommand {
             return fields
         }
 
-        private static func parseValue(of key: String, _ text: String) throws -> JSONValue {
+        private static func parseValue(ofSetting key: String, from text: String) throws -> JSONValue {
             if text.isEmpty { return .null }
             if let number = Int64(text) { return .integer(number) }
             switch key {

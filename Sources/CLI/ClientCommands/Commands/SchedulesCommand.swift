@@ -14,31 +14,36 @@ struct SchedulesCommand: AsyncParsableCommand {
         ], defaultSubcommand: ListSchedulesCommand.self, aliases: ["schedule"])
 
     static func urlPath(ofSchedule name: String) throws -> String {
-        "/api/schedules/\(try escapedPathSegment(name, "schedule"))"
+        "/api/schedules/\(try escapedPathSegment(name, objectKind: "schedule"))"
     }
 
-    /// Creates or replaces a schedule, and prints its next run.
+    /// Creates or replaces a schedule, and prints a confirmation with its next run.
     ///
-    /// - Parameter action: The word for the change in the confirmation, if it is more specific than `created` or
-    ///   `updated`.
-    static func putSchedule(_ name: String, _ body: [UInt8], _ options: CommonOptions, action: String? = nil)
+    /// - Parameter confirmationWord: The word that describes the change, such as `paused`. If nil, `created` or
+    ///   `updated` is used.
+    static func createOrReplaceSchedule(
+        named name: String, body: [UInt8], options: CommonOptions, confirmationWord: String? = nil
+    )
         async throws
     {
         let (schedule, response) = try await options.cluster.makeClient().request(
             .put, try urlPath(ofSchedule: name), body: body, timeout: .seconds(12), as: ScheduleDocument.self)
         let text = ScheduleText(schedule: schedule)
-        let change = action ?? (response.status == 201 ? "created" : "updated") + (schedule.isPaused ? " (paused)" : "")
+        let change =
+            confirmationWord ?? (response.status == 201 ? "created" : "updated")
+            + (schedule.isPaused ? " (paused)" : "")
         let next = schedule.isPaused ? "" : " Next run: \(text.nextRun)."
         options.printResponse(
             response, orMessage: "Schedule \(name) \(change): \(schedule.task.taskType), \(text.timing).\(next)")
     }
 
     /// Pauses or resumes a schedule, keeping all its other settings.
-    static func setPaused(_ name: String, _ isPaused: Bool, _ options: CommonOptions) async throws {
+    static func setSchedule(named name: String, isPaused: Bool, options: CommonOptions) async throws {
         var (schedule, _) = try await options.cluster.makeClient().request(
             .get, try urlPath(ofSchedule: name), as: ScheduleDocument.self)
         schedule.isPaused = isPaused
-        try await putSchedule(name, schedule.body, options, action: isPaused ? "paused" : "resumed")
+        try await createOrReplaceSchedule(
+            named: name, body: schedule.body, options: options, confirmationWord: isPaused ? "paused" : "resumed")
     }
 }
 
@@ -111,7 +116,7 @@ extension SchedulesCommand {
         @Argument(help: "The task type to submit, such as echo or email.")
         var type: String
 
-        @Argument(help: .jsonHelp("The payload"))
+        @Argument(help: .jsonHelp(describing: "The payload"))
         var payload: String?
 
         @Option(
@@ -121,7 +126,8 @@ extension SchedulesCommand {
         var cron: String?
 
         @Option(
-            help: .durationHelp("Run at this interval, such as 30s, 5m or 1d."), transform: OptionValue.parseSeconds)
+            help: .durationHelp("Run at this interval, such as 30s, 5m or 1d."),
+            transform: OptionValue.parseDurationAsSeconds)
         var every: Double?
 
         @Option(help: "The time zone of the cron expression, such as Europe/Zurich. (default: UTC)")
@@ -129,7 +135,7 @@ extension SchedulesCommand {
 
         @Option(
             help: .durationHelp("Delay each run by a random time up to this duration."),
-            transform: OptionValue.parseSeconds
+            transform: OptionValue.parseDurationAsSeconds
         )
         var jitter: Double?
 
@@ -146,7 +152,9 @@ extension SchedulesCommand {
 
         @OptionGroup var options: CommonOptions
 
-        func run() async throws { try await SchedulesCommand.putSchedule(name, try requestBody(), options) }
+        func run() async throws {
+            try await SchedulesCommand.createOrReplaceSchedule(named: name, body: try requestBody(), options: options)
+        }
 
         /// Builds the request body. Validation of the values is left to the node.
         func requestBody() throws -> [UInt8] {
@@ -158,7 +166,7 @@ extension SchedulesCommand {
             fields.add("overlap", overlap)
             fields.add("catch_up", catchUp)
             fields.add("paused", paused)
-            fields.add("task", try taskOptions.taskFields(type, payload: payload))
+            fields.add("task", try taskOptions.taskFields(taskType: type, payload: payload))
             return fields.bytes
         }
     }
@@ -173,7 +181,9 @@ extension SchedulesCommand {
 
         @OptionGroup var options: CommonOptions
 
-        func run() async throws { try await SchedulesCommand.setPaused(name, true, options) }
+        func run() async throws {
+            try await SchedulesCommand.setSchedule(named: name, isPaused: true, options: options)
+        }
     }
 
     struct ResumeScheduleCommand: AsyncParsableCommand {
@@ -185,7 +195,9 @@ extension SchedulesCommand {
 
         @OptionGroup var options: CommonOptions
 
-        func run() async throws { try await SchedulesCommand.setPaused(name, false, options) }
+        func run() async throws {
+            try await SchedulesCommand.setSchedule(named: name, isPaused: false, options: options)
+        }
     }
 
     struct DeleteScheduleCommand: AsyncParsableCommand {
@@ -199,7 +211,8 @@ extension SchedulesCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            let response = try await options.cluster.makeClient().delete(try SchedulesCommand.urlPath(ofSchedule: name))
+            let response = try await options.cluster.makeClient().deleteResource(
+                at: try SchedulesCommand.urlPath(ofSchedule: name))
             options.printResponse(response, orMessage: "Schedule \(name) deleted.")
         }
     }
@@ -237,6 +250,6 @@ struct ScheduleText {
         for time in schedule.missed ?? [] {
             fields.append(("missed", "\(LocalTime.format(time))  no node could start this run in time"))
         }
-        return fieldLines(fields)
+        return alignedFieldLines(fields)
     }
 }

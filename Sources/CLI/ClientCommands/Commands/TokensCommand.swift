@@ -19,23 +19,24 @@ struct TokensCommand: AsyncParsableCommand {
     private static let requestTimeout = Duration.seconds(20)
 
     private static func urlPath(ofToken name: String) throws -> String {
-        // A token in the URL path would end up in proxy logs.
+        // Reject a token that was given in place of its name, because the secret would end up in proxy logs as part of
+        // the URL.
         guard !name.hasPrefix("apus_") else {
             throw ValidationError(
                 "expected the token's name, not the token itself; the name of apus_mailer_... is mailer")
         }
-        return "/api/tokens/\(try escapedPathSegment(name, "token"))"
+        return "/api/tokens/\(try escapedPathSegment(name, objectKind: "token"))"
     }
 
-    private static func parseList(_ text: String) -> JSONValue {
+    private static func jsonArray(fromCommaSeparated text: String) -> JSONValue {
         .array(text.split(separator: ",").map { .string($0.trimmingCharacters(in: .whitespaces)) })
     }
 
     private static func createToken(
-        _ name: String, _ given: [String: JSONValue], expires: Double?, at client: ClientOptions
+        named name: String, fields given: [String: JSONValue], expiresInSeconds: Double?, using client: ClientOptions
     ) async throws -> (document: NewTokenDocument, response: ClusterClient.Response) {
         var fields = given
-        if let expires { fields["expires_in"] = .number(expires) }
+        if let expiresInSeconds { fields["expires_in"] = .number(expiresInSeconds) }
         return try await client.makeClient().request(
             .post, try urlPath(ofToken: name), body: JSONWriter.encodedBytes(of: JSONValue.object(fields)),
             timeout: requestTimeout,
@@ -75,24 +76,25 @@ extension TokensCommand {
         @Option(
             help: ArgumentHelp(
                 "How long the token is valid, such as 12h or 90d. (default: no expiry)", valueName: "duration"),
-            transform: OptionValue.parseSeconds)
+            transform: OptionValue.parseDurationAsSeconds)
         var expires: Double?
 
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            var fields = ["scopes": TokensCommand.parseList(scopes)]
+            var fields = ["scopes": TokensCommand.jsonArray(fromCommaSeparated: scopes)]
             for (key, text) in [("queues", queues), ("types", types)] {
                 guard let text else { continue }
-                // An empty shell variable must not create an unrestricted token.
-                guard TokensCommand.parseList(text) != .array([]) else {
+                // Reject an empty list, so that an unset shell variable cannot create an unrestricted token by
+                // accident.
+                guard TokensCommand.jsonArray(fromCommaSeparated: text) != .array([]) else {
                     throw ValidationError("--\(key) is empty; omit it to allow all \(key)")
                 }
-                fields[key] = TokensCommand.parseList(text)
+                fields[key] = TokensCommand.jsonArray(fromCommaSeparated: text)
             }
             if let rate { fields["rate"] = .integer(Int64(rate)) }
             let (document, response) = try await TokensCommand.createToken(
-                name, fields, expires: expires, at: options.cluster)
+                named: name, fields: fields, expiresInSeconds: expires, using: options.cluster)
             options.printResponse(response, orMessage: document.token)
         }
     }
@@ -123,7 +125,7 @@ extension TokensCommand {
             }
             let lines = table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output)
             printOutput(document.tokens.isEmpty ? ["No API tokens found."] : lines)
-            printOutput(TokensCommand.authenticationStatus(isRequired: document.required))
+            printOutput(TokensCommand.authenticationStatusMessage(isRequired: document.required))
         }
     }
 
@@ -151,7 +153,7 @@ extension TokensCommand {
             let rate = token.rate.map { "\($0)/s on each node" } ?? "no limit"
             let expiry = token.expiresAt.map { LocalTime.format($0) } ?? "never"
             printOutput(
-                fieldLines([
+                alignedFieldLines([
                     ("name", token.name), ("scopes", joinedNamesOrAll(token.scopes)),
                     ("queues", joinedNamesOrAll(token.queues)),
                     ("types", joinedNamesOrAll(token.types)), ("rate", rate),
@@ -173,7 +175,8 @@ extension TokensCommand {
 
         func run() async throws {
             let path = try TokensCommand.urlPath(ofToken: name)
-            let response = try await options.cluster.makeClient().delete(path, timeout: TokensCommand.requestTimeout)
+            let response = try await options.cluster.makeClient().deleteResource(
+                at: path, timeout: TokensCommand.requestTimeout)
             options.printResponse(response, orMessage: "Token \(name) revoked on all nodes.")
         }
     }
@@ -198,7 +201,7 @@ extension TokensCommand {
             let response = try await client.request(
                 .post, "/api/access/require", timeout: TokensCommand.requestTimeout, as: TokensDocument.self
             ).response
-            options.printResponse(response, orMessage: TokensCommand.authenticationStatus(isRequired: true))
+            options.printResponse(response, orMessage: TokensCommand.authenticationStatusMessage(isRequired: true))
         }
 
         /// Describes the clients that requiring tokens could lock out. Returns nil if there are none.
@@ -228,7 +231,7 @@ extension TokensCommand {
             let response = try await options.cluster.makeClient().request(
                 .post, "/api/access/relax", timeout: TokensCommand.requestTimeout, as: TokensDocument.self
             ).response
-            options.printResponse(response, orMessage: TokensCommand.authenticationStatus(isRequired: false))
+            options.printResponse(response, orMessage: TokensCommand.authenticationStatusMessage(isRequired: false))
         }
     }
 
@@ -239,7 +242,9 @@ extension TokensCommand {
         @Option(help: "The permissions, separated by commas: watch, read, submit, admin.")
         var scopes = "read"
 
-        @Option(help: .durationHelp("How long the link is valid. (default: 12h)"), transform: OptionValue.parseSeconds)
+        @Option(
+            help: .durationHelp("How long the link is valid. (default: 12h)"),
+            transform: OptionValue.parseDurationAsSeconds)
         var expires: Double?
 
         @OptionGroup var options: CommonOptions
@@ -248,8 +253,9 @@ extension TokensCommand {
             let name = "link-\(String(UInt32.random(in: 1 << 28 ... .max), radix: 16))"
             // The dashboard shows nothing without the statistics that the `watch` scope grants.
             let (document, response) = try await TokensCommand.createToken(
-                name, ["scopes": TokensCommand.parseList(scopes + ",watch")], expires: expires ?? 43_200,
-                at: options.cluster)
+                named: name, fields: ["scopes": TokensCommand.jsonArray(fromCommaSeparated: scopes + ",watch")],
+                expiresInSeconds: expires ?? 43_200,
+                using: options.cluster)
             // Browsers do not send the URL fragment to the server.
             let url = "\(response.url)/#token=\(document.token)"
             guard options.json else { return printOutput(url) }
@@ -260,7 +266,7 @@ extension TokensCommand {
         }
     }
 
-    fileprivate static func authenticationStatus(isRequired: Bool) -> String {
+    fileprivate static func authenticationStatusMessage(isRequired: Bool) -> String {
         isRequired
             ? "Authentication is on: every node that listens on a non-loopback address requires a token."
             : "Authentication is off, except on nodes started with --tokens required."

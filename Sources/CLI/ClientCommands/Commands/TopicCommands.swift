@@ -11,7 +11,7 @@ struct PublishCommand: AsyncParsableCommand {
     @Argument(help: "The topic: words separated by dots, such as orders.eu.paid.")
     var topic: String
 
-    @Argument(help: .jsonHelp("The message"))
+    @Argument(help: .jsonHelp(describing: "The message"))
     var payload: String?
 
     @Option(
@@ -29,11 +29,11 @@ struct PublishCommand: AsyncParsableCommand {
 
     func run() async throws {
         var fields = JSONFields(
-            "payload", try payload.map { try readJSONArgument(removingTrailingCommas($0), as: "the message") })
+            "payload", try payload.map { try readJSONArgument(removingTrailingCommas($0), describedAs: "the message") })
         fields.add("idempotency_key", key)
         fields.add("priority", priority)
         let (message, response) = try await options.cluster.makeClient().request(
-            .post, "/api/topics/\(try escapedPathSegment(topic, "topic"))",
+            .post, "/api/topics/\(try escapedPathSegment(topic, objectKind: "topic"))",
             body: fields.bytes, timeout: .seconds(30), as: PublishedDocument.self)
         if options.json { return printJSON(response.body) }
         guard let id = message.id else {
@@ -55,7 +55,7 @@ struct SubscriptionsCommand: AsyncParsableCommand {
         defaultSubcommand: ListSubscriptionsCommand.self, aliases: ["subscription"])
 
     static func urlPath(ofSubscription name: String) throws -> String {
-        "/api/subscriptions/\(try escapedPathSegment(name, "subscription"))"
+        "/api/subscriptions/\(try escapedPathSegment(name, objectKind: "subscription"))"
     }
 }
 
@@ -95,7 +95,7 @@ extension SubscriptionsCommand {
                 .get, try SubscriptionsCommand.urlPath(ofSubscription: name), as: SubscriptionDocument.self)
             options.printResponse(
                 response,
-                orLines: fieldLines([
+                orLines: alignedFieldLines([
                     ("name", document.name), ("topic", document.topic), ("task", document.task.oneLine),
                 ]))
         }
@@ -121,21 +121,22 @@ extension SubscriptionsCommand {
 
         @Argument(
             help: .jsonHelp(
-                "The task's payload, in which {{payload.NAME}} inserts a field of the message", default: "the message"))
+                describing: "The task's payload, in which {{payload.NAME}} inserts a field of the message",
+                default: "the message"))
         var payload: String?
 
         @OptionGroup(title: "Task options") var taskOptions: TaskOptions
 
         @Option(
             help: .durationHelp("Start each task this long after its message is published."),
-            transform: OptionValue.parseSeconds
+            transform: OptionValue.parseDurationAsSeconds
         )
         var delay: Double?
 
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            var task = try taskOptions.taskFields(type, payload: payload.map(removingTrailingCommas))
+            var task = try taskOptions.taskFields(taskType: type, payload: payload.map(removingTrailingCommas))
             task.add("delay", delay)
             var body = JSONFields("topic", topic)
             body.add("task", task)
@@ -159,21 +160,22 @@ extension SubscriptionsCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            let response = try await options.cluster.makeClient().delete(
-                try SubscriptionsCommand.urlPath(ofSubscription: name))
+            let response = try await options.cluster.makeClient().deleteResource(
+                at: try SubscriptionsCommand.urlPath(ofSubscription: name))
             options.printResponse(response, orMessage: "Subscription \(name) deleted.")
         }
     }
 }
 
 extension RawJSON {
-    /// The JSON without line breaks and indentation. In valid JSON those can only be whitespace between values.
+    /// The JSON on a single line. Removing line breaks and indentation is safe, because valid JSON has them only
+    /// between values.
     var oneLine: String { text.split { $0 == "\n" || $0 == "\r\n" }.map { $0.trimmed }.joined(separator: " ") }
 }
 
 /// Percent-encodes a name for use as one segment of a URL path.
-func escapedPathSegment(_ name: String, _ noun: String) throws -> String {
-    // These names would change the route.
+func escapedPathSegment(_ name: String, objectKind noun: String) throws -> String {
+    // An empty name, `.` or `..` would make the URL point to a different route.
     guard !["", ".", ".."].contains(name) else { throw ValidationError("`\(name)` is not a valid \(noun) name") }
     return name.urlEscaped
 }

@@ -19,14 +19,16 @@ struct Alert: Decodable, Equatable, Sendable {
     }
 
     /// Fetches the alerts. Falls back to the deprecated route, which is the only one on nodes of earlier releases.
-    static func fetch(_ get: (String) async throws -> ClusterClient.Response) async throws -> [Alert] {
-        var response = try await get("/api/alerts")
-        if response.status == 404 { response = try await get("/api/troubles") }
+    static func fetchAlerts(using sendGetRequest: (String) async throws -> ClusterClient.Response) async throws
+        -> [Alert]
+    {
+        var response = try await sendGetRequest("/api/alerts")
+        if response.status == 404 { response = try await sendGetRequest("/api/troubles") }
         let body = try response.decodeSuccessBody(as: ResponseBody.self)
         return body.alerts ?? body.legacyAlerts ?? []
     }
 
-    static func fetch(from client: ClusterClient) async throws -> [Alert] {
-        try await fetch { path in try await client.fetchFirstAcceptableResponse(path) { $0.status < 500 } }
+    static func fetchAlerts(from client: ClusterClient) async throws -> [Alert] {
+        try await fetchAlerts { path in try await client.fetchFirstAcceptableResponse(path) { $0.status < 500 } }
     }
 }

@@ -41,7 +41,7 @@ enum AlternateScreen {
         var raw = savedSettings
         raw.c_lflag &= ~tcflag_t(ICANON | ECHO)
         tcsetattr(STDIN_FILENO, TCSANOW, &raw)
-        writeSequence(enterSequence)
+        writeEscapeSequence(enterSequence)
         isOpen = true
     }
 
@@ -49,16 +49,16 @@ enum AlternateScreen {
     static func close() {
         guard isOpen else { return }
         isOpen = false
-        writeSequence(exitSequence)
+        writeEscapeSequence(exitSequence)
         tcsetattr(STDIN_FILENO, TCSANOW, &savedSettings)
     }
 
-    private static func writeSequence(_ text: StaticString) {
+    private static func writeEscapeSequence(_ text: StaticString) {
         _ = write(STDOUT_FILENO, text.utf8Start, text.utf8CodeUnitCount)
     }
 
     /// Overwrites the previous frame line by line, in a single write.
     static func drawFrame(_ lines: [String]) {
-        writeToOutput("\u{1B}[H" + lines.map { renderForTerminal($0) + "\u{1B}[K" }.joined(separator: "\r\n"))
+        writeUnescapedOutput("\u{1B}[H" + lines.map { renderForTerminal($0) + "\u{1B}[K" }.joined(separator: "\r\n"))
     }
 }

@@ -37,8 +37,8 @@ struct FailoverSummary: Equatable {
             recovered: related.reduce(0) { $0 &+ $1.recovered }, downtimeSeconds: downtimes.min())
     }
 
-    func text(at now: Date) -> String {
-        let ago = formatAge(now.timeIntervalSince1970 - Double(at.milliseconds) / 1000)
+    func displayText(at now: Date) -> String {
+        let ago = formatAge(seconds: now.timeIntervalSince1970 - Double(at.milliseconds) / 1000)
         guard recovered > 0 else { return "\(node) failed \(ago) ago with no unfinished tasks" }
         let resumed = downtimeSeconds.map { ", work resumed after \(formatSeconds($0))" } ?? ""
         return

@@ -10,16 +10,17 @@ struct LiveRegion {
 
     /// Returns the text and escape sequences that replace the old lines in a single write.
     ///
-    /// - Parameter above: Lines to print permanently above the region.
-    mutating func renderUpdate(_ lines: [String], above: [String] = [], columns: Int, rows: Int) -> String {
+    /// - Parameter permanentLinesAbove: Lines to print above the region, which later updates do not overwrite.
+    mutating func renderUpdate(_ lines: [String], permanentLinesAbove: [String] = [], columns: Int, rows: Int) -> String
+    {
         var text = height == 0 ? "" : "\r\u{1B}[\(min(height, max(1, rows - 1)))A"
         // Terminals differ in how they reflow lines after a resize, so the position of the old lines is unknown.
         if height > 0, columns != self.columns { text = "\u{1B}[H\u{1B}[2J" }
         self.columns = columns
-        // The last row is reserved for the cursor. The last column stays empty, because erasing the rest of the line
-        // may erase that column too.
+        // The bottom row is reserved for the cursor. The rightmost column stays empty, because on a full line the
+        // erase-to-end-of-line sequence may delete the last character.
         let shown = lines.prefix(max(1, rows - 1))
-        for line in above + shown {
+        for line in permanentLinesAbove + shown {
             text +=
                 renderForTerminal(ScreenText.truncated(escapeControlCharacters(line), to: columns - 1)) + "\u{1B}[K\n"
         }

@@ -5,7 +5,7 @@ import ApusAPIReports
 struct LongestWait: Equatable {
     var queue: String
     var seconds: Double
-    /// True if every queue with ready tasks is paused. Otherwise paused queues are ignored.
+    /// True if the task's queue is paused. Paused queues are considered only if no active queue has a ready task.
     var isPaused: Bool
 
     /// Finds the longest wait among the queues. Returns nil if no task is ready.

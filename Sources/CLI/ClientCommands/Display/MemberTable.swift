@@ -9,8 +9,8 @@ struct MemberTable {
     var isWide: Bool
     var now: Date = .now
 
-    /// Renders the table. A wide table is split into several that fit `width`, and a normal table drops its least
-    /// important columns.
+    /// Renders the table within `width` columns, or without a limit if `width` is nil. With `isWide`, the columns are
+    /// split across several tables. Otherwise the least important columns are dropped.
     func renderLines(width: Int?, terminal: Terminal) -> [String] {
         let table = Table(
             columns: Self.columns + (isWide ? Self.wideColumns : []),
@@ -49,7 +49,7 @@ struct MemberTable {
         let (label, color) = member.displayState
         guard ["suspect", "dead", "left"].contains(member.state) else { return Table.Cell(label, color) }
         let seconds = now.timeIntervalSince1970 - Double(member.since.milliseconds) / 1000
-        return Table.Cell("\(label) (\(formatAge(seconds)))", color)
+        return Table.Cell("\(label) (\(formatAge(seconds: seconds)))", color)
     }
 
     private static var wideColumns: [Table.Column] {
@@ -72,7 +72,7 @@ struct MemberTable {
         if let bytes = disk?.resultBytes, let limit = disk?.resultLimitBytes {
             results = "\(formatBytes(bytes)) of \(formatBytes(limit))"
         }
-        let lastSync = disk?.lastSyncAgeSeconds.map { "\(formatAge($0)) ago" }
+        let lastSync = disk?.lastSyncAgeSeconds.map { "\(formatAge(seconds: $0)) ago" }
         let slowestSync = disk.map { formatMilliseconds($0.worstSyncSeconds) }
         let workFiles = disk?.workBytes.map(formatBytes)
         let loop = member.turns.map {
@@ -82,7 +82,7 @@ struct MemberTable {
         let texts: [String?] = [
             disk?.sync, lastSync, slowestSync, results, workFiles, loop, yesOrNo(member.mayStart),
             yesOrNo(member.reachesMajority), yesOrNo(member.isVoter), view, member.gossip, "\(member.generation)",
-            "\(formatAge(member.dataAgeSeconds)) ago",
+            "\(formatAge(seconds: member.dataAgeSeconds)) ago",
         ]
         return [Table.Cell(member.failed), Table.Cell(member.duplicatesDiscarded)] + texts.map { Table.Cell($0 ?? "-") }
     }

@@ -11,18 +11,18 @@ let colorPrefix = "\u{1B}[\(UInt64.random(in: 1 << 62 ... .max));"
 
 /// Escapes all control characters except the program's own color sequences. Escaping twice changes nothing.
 ///
-/// - Parameter lineEnd: The replacement for LF.
-func escapeControlCharacters(_ text: String, lineEnd: String = "\\n") -> String {
+/// - Parameter newlineReplacement: The text that replaces each line feed.
+func escapeControlCharacters(_ text: String, newlineReplacement: String = "\\n") -> String {
     let escaped = ControlCharacters.replacingControlCharacters(in: text) {
-        $0 == "\n" ? lineEnd : "\\u{\(String($0.value, radix: 16))}"
+        $0 == "\n" ? newlineReplacement : "\\u{\(String($0.value, radix: 16))}"
     }
     return text.utf8.contains(0x1B)
         ? escaped.replacingBytes("\\u{1b}" + colorPrefix.dropFirst(), with: colorPrefix) : escaped
 }
 
 /// Escapes a line and turns the program's color placeholders into real escape sequences.
-func renderForTerminal(_ line: String, lineEnd: String = "\\n") -> String {
-    let text = escapeControlCharacters(line, lineEnd: lineEnd)
+func renderForTerminal(_ line: String, newlineReplacement: String = "\\n") -> String {
+    let text = escapeControlCharacters(line, newlineReplacement: newlineReplacement)
     return line.utf8.contains(0x1B) ? text.replacingBytes(colorPrefix, with: "\u{1B}[") : text
 }
 
@@ -36,13 +36,15 @@ func escapeControlCharacters(json: String) -> String {
 /// Prints one line, without buffering. A line break inside it is escaped.
 package func printOutput(_ line: String) { printOutput([line]) }
 
-package func printOutput(_ lines: [String]) { writeToOutput(lines.map { renderForTerminal($0) + "\n" }.joined()) }
+package func printOutput(_ lines: [String]) {
+    writeUnescapedOutput(lines.map { renderForTerminal($0) + "\n" }.joined())
+}
 
 /// Prints text whose line breaks are the program's own. Use `printOutput` for anything that contains task data.
 package func printParagraph(_ paragraph: String) { printOutput(paragraph.components(separatedBy: "\n")) }
 
 func printJSON(_ json: [UInt8]) {
-    writeToOutput(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)) + "\n")
+    writeUnescapedOutput(escapeControlCharacters(json: String(decoding: json, as: UTF8.self)) + "\n")
 }
 
 /// Prints a document that the command line builds itself as one line of JSON, with snake_case keys like the API's.
@@ -54,21 +56,21 @@ package func printJSON(encoding document: some Encodable) throws {
 }
 
 /// Overwrites the terminal's current line, and leaves the cursor at its end.
-func printInPlace(_ line: String) { writeToOutput("\r\u{1B}[K" + renderForTerminal(line)) }
+func overwriteCurrentLine(with line: String) { writeUnescapedOutput("\r\u{1B}[K" + renderForTerminal(line)) }
 
 /// Prints a message to standard error.
 ///
 /// - Parameter indent: The prefix of continuation lines, so that they cannot be mistaken for separate messages.
 package func printToStandardError(_ message: String, indent: String = "  ") {
     StandardError.write(
-        renderForTerminal(message.replacingBytes("\n" + indent, with: "\n"), lineEnd: "\n" + indent) + "\n")
+        renderForTerminal(message.replacingBytes("\n" + indent, with: "\n"), newlineReplacement: "\n" + indent) + "\n")
     StandardError.shared.flush()
 }
 
 /// Writes to standard output without escaping. Use it only for text assembled from `renderForTerminal` lines.
-func writeToOutput(_ screen: String) { writeAll(Array(screen.utf8), to: STDOUT_FILENO) }
+func writeUnescapedOutput(_ renderedText: String) { writeAll(Array(renderedText.utf8), to: STDOUT_FILENO) }
 
-/// Standard output for the contents of a download or a backup, which must stay byte for byte.
+/// The standard output handle without any escaping, for downloads and backups, whose bytes must not be changed.
 var rawOutput: FileHandle { .standardOutput }
 
 extension String {

@@ -1,13 +1,15 @@
 /// Measures and fits text by terminal columns. Color sequences have no width, and some characters are two columns wide.
 enum ScreenText {
-    static func displayWidth(of text: String) -> Int { measurePrefix(of: text, maxColumns: .max).width }
+    static func displayWidth(of text: String) -> Int { longestPrefix(of: text, fittingColumns: .max).width }
 
-    /// Truncates text to `columns` with an ellipsis, and resets any color whose end was cut off.
+    /// Truncates text to `columns` columns with an ellipsis. If the kept text contains a color sequence, a reset is
+    /// appended so that the color does not leak.
     static func truncated(_ text: String, to columns: Int) -> String {
-        let (end, width) = measurePrefix(of: text, maxColumns: max(0, columns))
+        let (end, width) = longestPrefix(of: text, fittingColumns: max(0, columns))
         guard end < text.unicodeScalars.endIndex else { return text }
         // If the text fills all columns, remove one more to make space for the ellipsis.
-        let (shorter, _) = width >= columns ? measurePrefix(of: text, maxColumns: max(0, columns - 1)) : (end, width)
+        let (shorter, _) =
+            width >= columns ? longestPrefix(of: text, fittingColumns: max(0, columns - 1)) : (end, width)
         let kept = String(text.unicodeScalars[..<shorter])
         return kept + (columns > 0 ? "…" : "") + (kept.utf8.contains(0x1B) ? colorPrefix + "0m" : "")
     }
@@ -23,7 +25,8 @@ enum ScreenText {
     static func hardWrapped(_ text: String, to columns: Int) -> [String] {
         var lines: [String] = []
         var rest = text
-        while case let (end, width) = measurePrefix(of: rest, maxColumns: columns), end < rest.unicodeScalars.endIndex,
+        while case let (end, width) = longestPrefix(of: rest, fittingColumns: columns),
+            end < rest.unicodeScalars.endIndex,
             width > 0
         {
             lines.append(String(rest.unicodeScalars[..<end]))
@@ -32,7 +35,7 @@ enum ScreenText {
         return lines + [rest]
     }
 
-    private static func measurePrefix(of text: String, maxColumns limit: Int) -> (end: String.Index, width: Int) {
+    private static func longestPrefix(of text: String, fittingColumns limit: Int) -> (end: String.Index, width: Int) {
         var width = 0
         var isEscape = false
         let scalars = text.unicodeScalars

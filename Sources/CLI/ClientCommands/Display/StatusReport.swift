@@ -36,11 +36,15 @@ struct StatusReport {
         var sections: [[String]]
         if let cluster {
             sections = [
-                summaryFields(cluster, terminal).flatMap { Self.renderField($0, width: width) },
+                summaryFields(for: cluster, terminal: terminal).flatMap { Self.renderField($0, width: width) },
                 MemberTable(members: cluster.members, isWide: isWide, now: now).renderLines(
                     width: width, terminal: terminal),
-                warnings(cluster).flatMap { Self.messageLines("Warning:", $0, width: width, terminal) },
-                applicationAlerts.flatMap { Self.messageLines(label(of: $0), $0.text, width: width, terminal) },
+                warningMessages(for: cluster).flatMap {
+                    Self.wrappedMessageLines(label: "Warning:", text: $0, width: width, terminal: terminal)
+                },
+                applicationAlerts.flatMap {
+                    Self.wrappedMessageLines(label: label(of: $0), text: $0.text, width: width, terminal: terminal)
+                },
             ]
         } else {
             sections = [
@@ -48,7 +52,7 @@ struct StatusReport {
                     ("Health", terminal.colorize("unreachable", .red) + ", no node responded"), width: width)
             ]
         }
-        sections.append(stoppedLocalNodeLines(terminal).flatMap { wordWrap($0, width: width) })
+        sections.append(stoppedLocalNodeLines(terminal: terminal).flatMap { wordWrap($0, width: width) })
         return Array(sections.filter { !$0.isEmpty }.joined(separator: [""]))
     }
 
@@ -64,29 +68,29 @@ struct StatusReport {
         }
     }
 
-    private func summaryFields(_ cluster: ClusterDocument, _ terminal: Terminal) -> [Field] {
+    private func summaryFields(for cluster: ClusterDocument, terminal: Terminal) -> [Field] {
         let id = cluster.id.map { String($0.prefix(8)) } ?? "not bootstrapped yet"
         let alive = cluster.members.count { $0.state == "alive" }
         let total = cluster.members.count { $0.state != "left" }
         let health = terminal.colorize(cluster.status, cluster.isHealthy ? .green : .yellow)
         let change = cluster.view.agree ? "" : ", membership change in progress"
         let waiting = TaskCountText.waitReasonSummary(cluster.tasks?.reasons ?? [:], in: queues?.queues ?? [])
-        let lost: [String] = lostTaskLines(cluster).map { terminal.colorize($0, .red) }
+        let lost: [String] = lostTaskLines(for: cluster).map { terminal.colorize($0, .red) }
         let groups: [(label: String, values: [String?])] = [
             ("Cluster", ["\(terminal.colorize(cluster.name, .bold)) (\(id))"]),
             ("Health", ["\(health), \(alive) of \(pluralize(total, "node")) alive\(change)"]),
             (
                 "Storage",
                 [
-                    "\(replicationSummary(cluster, terminal)), \(syncPolicySummary(cluster)), \(resultStorageSummary(cluster, terminal))"
+                    "\(replicationSummary(for: cluster, terminal: terminal)), \(syncPolicySummary(for: cluster)), \(resultStorageSummary(for: cluster, terminal: terminal))"
                 ]
             ),
-            ("Tasks", [taskSummary(cluster)]),
+            ("Tasks", [taskSummary(for: cluster)]),
             ("Waiting", [waiting]),
-            ("Longest wait", [longestWaitSummary(cluster)]),
-            ("Dead letters", [deadLetterSummary(cluster)]),
-            ("Evicted", [evictionSummary(cluster)]),
-            ("Failovers", failoverLines(cluster, terminal)),
+            ("Longest wait", [longestWaitSummary(for: cluster)]),
+            ("Dead letters", [deadLetterSummary(for: cluster)]),
+            ("Evicted", [resultEvictionSummary(for: cluster)]),
+            ("Failovers", failoverLines(for: cluster, terminal: terminal)),
             ("Lost", lost),
         ]
         return groups.flatMap { group in
@@ -98,14 +102,14 @@ struct StatusReport {
 
     /// Returns the members that are still running. A dead node's last reported load must not be counted, because other
     /// nodes now own those tasks.
-    private func runningMembers(_ cluster: ClusterDocument) -> [MemberDocument] {
+    private func runningMembers(of cluster: ClusterDocument) -> [MemberDocument] {
         cluster.members.filter { !["left", "dead", "absent"].contains($0.state) }
     }
 
-    private func taskSummary(_ cluster: ClusterDocument) -> String {
+    private func taskSummary(for cluster: ClusterDocument) -> String {
         if let totals = cluster.tasks { return TaskCountText.totalsSummary(totals) }
-        // Nodes of earlier releases report only counters, which restart with their process.
-        let present = runningMembers(cluster)
+        // Nodes of earlier releases report no task totals, only counters that reset when the node restarts.
+        let present = runningMembers(of: cluster)
         let unfinished = present.reduce(0) { $0 + Int($1.load.open) }
         let ready = present.reduce(0) { $0 + Int($1.load.ready) }
         let completed = cluster.members.reduce(0 as UInt64) { $0 &+ ($1.completed ?? 0) }
@@ -115,13 +119,13 @@ struct StatusReport {
     }
 
     /// Describes how long the oldest ready task has been waiting. Returns nil if no task is ready.
-    private func longestWaitSummary(_ cluster: ClusterDocument) -> String? {
+    private func longestWaitSummary(for cluster: ClusterDocument) -> String? {
         if let queues { return LongestWait(queues.queues)?.text }
-        let seconds = runningMembers(cluster).filter { $0.load.ready > 0 }.map(\.load.oldestAgeSeconds).max() ?? 0
+        let seconds = runningMembers(of: cluster).filter { $0.load.ready > 0 }.map(\.load.oldestAgeSeconds).max() ?? 0
         return seconds > 0 ? formatSeconds(seconds) : nil
     }
 
-    private func replicationSummary(_ cluster: ClusterDocument, _ terminal: Terminal) -> String {
+    private func replicationSummary(for cluster: ClusterDocument, terminal: Terminal) -> String {
         let configured = pluralize(cluster.view.copies, "replica")
         if cluster.ledgers.contains(where: { !$0.isAvailable }) {
             return "\(configured) (\(terminal.colorize("some tasks unavailable", .red)))"
@@ -133,7 +137,7 @@ struct StatusReport {
     }
 
     /// Describes the `--sync` setting, with the number of nodes for each value if the nodes differ.
-    private func syncPolicySummary(_ cluster: ClusterDocument) -> String {
+    private func syncPolicySummary(for cluster: ClusterDocument) -> String {
         let counts = Dictionary(grouping: cluster.members.compactMap(\.disk?.sync)) { $0 }.mapValues(\.count).sorted {
             ($1.value, $0.key) < ($0.value, $1.key)
         }
@@ -141,7 +145,7 @@ struct StatusReport {
         return "sync " + counts.map { "\($0.key) on \(pluralize($0.value, "node"))" }.joined(separator: " and ")
     }
 
-    private func resultStorageSummary(_ cluster: ClusterDocument, _ terminal: Terminal) -> String {
+    private func resultStorageSummary(for cluster: ClusterDocument, terminal: Terminal) -> String {
         let connections = cluster.members.compactMap(\.registry.isConnected)
         if connections.isEmpty { return "results stored on the nodes (no Redis)" }
         let disconnected = connections.count { !$0 }
@@ -155,7 +159,7 @@ struct StatusReport {
         return "results in Redis" + (remarks.isEmpty ? "" : " (\(remarks.joined(separator: ", ")))")
     }
 
-    private func deadLetterSummary(_ cluster: ClusterDocument) -> String? {
+    private func deadLetterSummary(for cluster: ClusterDocument) -> String? {
         let deadLetters = cluster.deadLetters
         guard deadLetters.count > 0 || deadLetters.dropped > 0 else { return nil }
         var text = "\(deadLetters.count) (\(formatBytes(deadLetters.bytes)))"
@@ -164,12 +168,12 @@ struct StatusReport {
         return text + "; see `\(programName) dlq`"
     }
 
-    private func evictionSummary(_ cluster: ClusterDocument) -> String? {
+    private func resultEvictionSummary(for cluster: ClusterDocument) -> String? {
         guard cluster.outcomes.evicted > 0 else { return nil }
         return "\(pluralize(cluster.outcomes.evicted, "result")) deleted early because result storage was full"
     }
 
-    private func failoverLines(_ cluster: ClusterDocument, _ terminal: Terminal) -> [String] {
+    private func failoverLines(for cluster: ClusterDocument, terminal: Terminal) -> [String] {
         var lines: [String] = []
         if cluster.recovered > 0 || cluster.lost != 0 {
             let lost = cluster.lost.map { "\($0) lost" } ?? "an unknown number lost"
@@ -177,23 +181,25 @@ struct StatusReport {
                 "\(pluralize(cluster.recovered, "task")) recovered, \(terminal.colorize(lost, cluster.lost == 0 ? nil : .red))"
             )
         }
-        if let latest = FailoverSummary.latest(of: cluster.failovers, at: now) { lines.append(latest.text(at: now)) }
+        if let latest = FailoverSummary.latest(of: cluster.failovers, at: now) {
+            lines.append(latest.displayText(at: now))
+        }
         return lines
     }
 
     /// Returns one line for each node whose tasks are lost.
-    private func lostTaskLines(_ cluster: ClusterDocument) -> [String] {
+    private func lostTaskLines(for cluster: ClusterDocument) -> [String] {
         Dictionary(grouping: cluster.losses, by: \.primary).sorted { $0.key < $1.key }.map { owner, losses in
             let counts = losses.compactMap(\.tasks)
             let tasks = counts.count == losses.count ? pluralize(counts.reduce(0, &+), "task") : "tasks"
-            // The logs of the nodes identify a loss by these numbers.
+            // Include the ledger and view numbers, because the nodes' logs identify a loss by them.
             let ledgers = losses.map { "ledger \($0.ledger) in view \($0.view)" }.joined(separator: ", ")
             return "\(tasks) owned by \(owner); no replica survived (logged as \(ledgers))"
         }
     }
 
     private func formatElapsed(since time: Timestamp) -> String {
-        formatAge(now.timeIntervalSince1970 - Double(time.milliseconds) / 1000)
+        formatAge(seconds: now.timeIntervalSince1970 - Double(time.milliseconds) / 1000)
     }
 
     // MARK: Warnings and alerts
@@ -201,7 +207,7 @@ struct StatusReport {
     /// The alerts to show. Alerts named `cluster` are omitted, because they repeat the cluster's warnings.
     private var applicationAlerts: [Alert] { alerts.filter { $0.name != "cluster" } }
 
-    private func warnings(_ cluster: ClusterDocument) -> [String] {
+    private func warningMessages(for cluster: ClusterDocument) -> [String] {
         let alertTexts = Set(applicationAlerts.map(\.text))
         return (cluster.warnings + (cluster.notices ?? [])).filter { !alertTexts.contains($0) }
     }
@@ -210,7 +216,7 @@ struct StatusReport {
         alert.since.map { "Alert (\(formatElapsed(since: $0))):" } ?? "Alert:"
     }
 
-    private static func messageLines(_ label: String, _ text: String, width: Int?, _ terminal: Terminal) -> [String] {
+    private static func wrappedMessageLines(label: String, text: String, width: Int?, terminal: Terminal) -> [String] {
         // An alert can quote a task's error, which may be very long.
         wordWrap(
             terminal.colorize(label, .yellow) + " " + truncateText(substituteProgramName(in: text), to: 1000),
@@ -219,7 +225,7 @@ struct StatusReport {
 
     // MARK: Local processes
 
-    private func stoppedLocalNodeLines(_ terminal: Terminal) -> [String] {
+    private func stoppedLocalNodeLines(terminal: Terminal) -> [String] {
         guard let nodes = local?.nodes, !nodes.isEmpty else { return [] }
         if nodes.allSatisfy({ $0.process == nil }) {
             return ["The local cluster is stopped. Run `\(programName) up` to start it."]
@@ -237,12 +243,12 @@ struct StatusReport {
                     "See `\(programName) logs \(node.index)`, or run `\(programName) restart \(node.index)` to start it."
                 case .running, .killed, .stopped: "Run `\(programName) restart \(node.index)` to start it."
                 }
-            return "\(node.name): \(terminal.colorize(condition.text(at: now), .red)). \(advice)"
+            return "\(node.name): \(terminal.colorize(condition.displayText(at: now), .red)). \(advice)"
         }
     }
 }
 
-/// Breaks the text between words into lines of at most `width` columns.
+/// Breaks text between words into lines of at most `width` columns. If `width` is nil, returns the text as one line.
 ///
 /// - Parameter indent: The prefix of every line after the first.
 func wordWrap(_ text: String, width: Int?, indent: String = "  ") -> [String] {

@@ -10,7 +10,7 @@ package struct Table {
         var isRightAligned = false
         /// Columns with higher values are dropped first. A column with 0 is never dropped.
         var dropPriority = 0
-        /// True if a truncated value would be useless.
+        /// True if the column's values are always shown in full, because a truncated value would be useless.
         var isNeverTruncated = false
 
         package init(title: String, isRightAligned: Bool = false, dropPriority: Int = 0, isNeverTruncated: Bool = false)
@@ -50,7 +50,7 @@ package struct Table {
 
     /// The separator between columns.
     private static let gap = "  "
-    /// The width down to which the last column is truncated before any other column.
+    /// When a table is too wide, its last column is truncated first, but only down to this width.
     private static let minLastColumnWidth = 12
     /// The width below which no column is truncated.
     private static let minColumnWidth = 6
@@ -61,45 +61,51 @@ package struct Table {
         var lines: [String] = []
         var rest = columns.indices.dropFirst()
         repeat {
-            var shown = [0]
-            while let next = rest.first, shown.count == 1 || requiredWidth(shown + [next]) <= width {
-                shown.append(next)
+            var shownColumnIndices = [0]
+            while let next = rest.first,
+                shownColumnIndices.count == 1 || requiredWidth(shownColumnIndices + [next]) <= width
+            {
+                shownColumnIndices.append(next)
                 rest = rest.dropFirst()
             }
-            let part = Table(columns: shown.map { columns[$0] }, rows: rows.map { row in shown.map { row[$0] } })
+            let part = Table(
+                columns: shownColumnIndices.map { columns[$0] },
+                rows: rows.map { row in shownColumnIndices.map { row[$0] } })
             lines += (lines.isEmpty ? [] : [""]) + part.renderLines(width: nil, terminal: terminal)
         } while !rest.isEmpty
         return lines
     }
 
-    private func requiredWidth(_ column: Int) -> Int {
-        max(columns[column].title.count, rows.map { $0[column].text.count }.max() ?? 0)
+    private func requiredWidth(_ columnIndex: Int) -> Int {
+        max(columns[columnIndex].title.count, rows.map { $0[columnIndex].text.count }.max() ?? 0)
     }
 
-    private func requiredWidth(_ shown: [Int]) -> Int {
-        shown.map { requiredWidth($0) }.reduce(0, +) + (shown.count - 1) * Self.gap.count
+    private func requiredWidth(_ shownColumnIndices: [Int]) -> Int {
+        shownColumnIndices.map { requiredWidth($0) }.reduce(0, +) + (shownColumnIndices.count - 1) * Self.gap.count
     }
 
     /// Renders the header line and the rows. A nil `width` means unlimited.
     package func renderLines(width: Int?, terminal: Terminal) -> [String] {
-        var shown = Array(columns.indices)
+        var shownColumnIndices = Array(columns.indices)
         var widths = columns.indices.map { requiredWidth($0) }
         if let width {
-            while requiredWidth(shown) > width,
-                let droppedColumn = shown.filter({ columns[$0].dropPriority > 0 }).max(by: {
+            while requiredWidth(shownColumnIndices) > width,
+                let droppedColumn = shownColumnIndices.filter({ columns[$0].dropPriority > 0 }).max(by: {
                     columns[$0].dropPriority < columns[$1].dropPriority
                 })
             {
-                shown.removeAll { $0 == droppedColumn }
+                shownColumnIndices.removeAll { $0 == droppedColumn }
             }
-            var excess = requiredWidth(shown) - width
-            if let last = shown.last, columns[last].isTruncatable {
+            var excess = requiredWidth(shownColumnIndices) - width
+            if let last = shownColumnIndices.last, columns[last].isTruncatable {
                 let reduction = max(0, min(excess, widths[last] - Self.minLastColumnWidth))
                 widths[last] -= reduction
                 excess -= reduction
             }
             while excess > 0,
-                let widest = shown.filter({ columns[$0].isTruncatable }).max(by: { widths[$0] < widths[$1] }),
+                let widest = shownColumnIndices.filter({ columns[$0].isTruncatable }).max(by: {
+                    widths[$0] < widths[$1]
+                }),
                 widths[widest] > Self.minColumnWidth
             {
                 widths[widest] -= 1
@@ -108,13 +114,13 @@ package struct Table {
         }
         func renderRow(_ cells: [Cell]) -> String {
             var text = ""
-            for (position, column) in shown.enumerated() {
-                let isLast = position == shown.count - 1
-                var cell = cells[column]
-                cell.text = truncateText(cell.text, to: widths[column])
-                let fill = String(repeating: " ", count: max(0, widths[column] - cell.text.count))
+            for (position, columnIndex) in shownColumnIndices.enumerated() {
+                let isLast = position == shownColumnIndices.count - 1
+                var cell = cells[columnIndex]
+                cell.text = truncateText(cell.text, to: widths[columnIndex])
+                let fill = String(repeating: " ", count: max(0, widths[columnIndex] - cell.text.count))
                 let painted = terminal.colorize(cell.text, cell.color)
-                text += columns[column].isRightAligned ? fill + painted : painted + (isLast ? "" : fill)
+                text += columns[columnIndex].isRightAligned ? fill + painted : painted + (isLast ? "" : fill)
                 if !isLast { text += Self.gap }
             }
             return text
@@ -135,7 +141,7 @@ func formatBytes(_ count: UInt64) -> String {
     if count < 1000 { return "\(count) B" }
     var value = Double(count) / 1000
     var units = ["kB", "MB", "GB", "TB"][...]
-    // A value of 999.5 would be rounded to 1000.
+    // Switch to the next unit from 999.5 up, because such a value would be printed as 1000.
     while value >= 999.5, units.count > 1 {
         value /= 1000
         units = units.dropFirst()

@@ -9,7 +9,7 @@ struct TaskReport {
     func renderLines(terminal: Terminal) -> [String] {
         var fields: [(String, String)] = [
             ("id", task.id.description),
-            ("status", terminal.colorize(statusText(task.status), Self.color(forStatus: task.status))),
+            ("status", terminal.colorize(statusDisplayText(task.status), Self.color(forStatus: task.status))),
             ("type", task.taskType),
             ("queue", "\(task.queue), priority \(task.priority)"),
         ]
@@ -31,11 +31,15 @@ struct TaskReport {
             fields.append(("expires", LocalTime.format(expiry)))
         }
         if let start = task.startedAt {
-            fields.append(("started", "\(LocalTime.format(start)) (waited \(formatInterval(task.createdAt, start)))"))
+            fields.append(
+                ("started", "\(LocalTime.format(start)) (waited \(formatInterval(from: task.createdAt, to: start)))"))
         }
         if let end = task.finishedAt {
             fields.append(
-                ("finished", LocalTime.format(end) + (task.startedAt.map { " (ran \(formatInterval($0, end)))" } ?? ""))
+                (
+                    "finished",
+                    LocalTime.format(end) + (task.startedAt.map { " (ran \(formatInterval(from: $0, to: end)))" } ?? "")
+                )
             )
         }
         if task.isCancelRequested && !isFinalStatus(task.status) { fields.append(("cancel", "requested")) }
@@ -44,7 +48,8 @@ struct TaskReport {
         if let result = task.result {
             fields.append(("result", result.text))
         } else if task.resultBytes == 4 {
-            // A result of 4 bytes is JSON `null`, which decodes as absent. Results that can be lost are much larger.
+            // A 4-byte result is the JSON `null`, which decodes as nil. It cannot be a lost result, because only much
+            // larger results can be lost.
             fields.append(("result", "null"))
         } else if let bytes = task.resultBytes {
             let holders = (task.resultHolders ?? []).joined(separator: ", ")
@@ -92,7 +97,7 @@ struct TaskReport {
             )
         }
         if let callback = task.callback {
-            let status = callback.status.map { " (\(statusText($0)))" } ?? ""
+            let status = callback.status.map { " (\(statusDisplayText($0)))" } ?? ""
             fields.append(("webhook", callback.url + (callback.taskID.map { ", delivery task \($0)\(status)" } ?? "")))
         }
         for awaited in task.awaited ?? [] {
@@ -102,10 +107,10 @@ struct TaskReport {
         return fields
     }
 
-    private func formatInterval(_ from: Timestamp, _ to: Timestamp) -> String {
+    private func formatInterval(from: Timestamp, to: Timestamp) -> String {
         // Clock skew between nodes can make the interval negative, which is shown as zero.
         let milliseconds = max(0, to.milliseconds - from.milliseconds)
-        return milliseconds < 10_000 ? "\(milliseconds)ms" : formatAge(Double(milliseconds) / 1000)
+        return milliseconds < 10_000 ? "\(milliseconds)ms" : formatAge(seconds: Double(milliseconds) / 1000)
     }
 
     static func color(forStatus status: String) -> Terminal.Color? {
@@ -121,10 +126,10 @@ struct TaskReport {
 }
 
 /// Returns a task status for display. The API calls a running task `processing`.
-func statusText(_ status: String) -> String { status == "processing" ? "running" : status }
+func statusDisplayText(_ status: String) -> String { status == "processing" ? "running" : status }
 
 /// Returns one line for each field that has a value, with the values aligned.
-func fieldLines(_ fields: [(name: String, value: String?)]) -> [String] {
+func alignedFieldLines(_ fields: [(name: String, value: String?)]) -> [String] {
     let width = (fields.filter { $0.value != nil }.map(\.name.count).max() ?? 0) + 2
     return fields.compactMap { name, value in
         value.map { name.padding(toLength: width, withPad: " ", startingAt: 0) + $0 }

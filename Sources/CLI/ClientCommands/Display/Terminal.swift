@@ -2,7 +2,8 @@ import Foundation
 
 /// The capabilities of an output stream: color, interactivity and window size.
 package struct Terminal: Sendable {
-    /// Whether to use colors. They are off in a pipe, and if `NO_COLOR` is set (no-color.org).
+    /// Whether to use colors. They are off if the output is not a terminal, if `NO_COLOR` is set (no-color.org), or if
+    /// `TERM` is `dumb`.
     var usesColor: Bool
     package var isInteractive: Bool
     /// The window width in characters. Nil if the width is unlimited.
@@ -62,13 +63,13 @@ actor ProgressLine {
     func show(_ text: String) {
         guard terminal.isInteractive, text != lastText else { return }
         lastText = text
-        printInPlace(text)
+        overwriteCurrentLine(with: text)
         isVisible = true
     }
 
     /// Erases the progress line, and prints `text` in its place if given.
     func clear(printing text: String? = nil) {
-        if isVisible { printInPlace("") }
+        if isVisible { overwriteCurrentLine(with: "") }
         (isVisible, lastText) = (false, "")
         if let text { printParagraph(text) }
     }

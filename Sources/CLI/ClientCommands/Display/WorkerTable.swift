@@ -16,8 +16,10 @@ extension Table {
             return [
                 Cell(truncateText(worker.name, to: 32)), Cell(truncateText(worker.host ?? "-", to: 20)),
                 Cell(version.isEmpty ? "-" : truncateText(version, to: 28)),
-                Cell(abbreviatedList(worker.taskTypes, count: worker.taskTypes.count, upTo: 28)), worker.slotsCell,
-                Cell(abbreviatedList(worker.runningTaskLabels(at: now), count: worker.busy, upTo: 30)),
+                Cell(abbreviatedList(worker.taskTypes, totalCount: worker.taskTypes.count, maxLength: 28)),
+                worker.slotsCell,
+                Cell(
+                    abbreviatedList(worker.runningTaskLabels(atUnixTime: now), totalCount: worker.busy, maxLength: 30)),
                 worker.lastSeenCell,
             ]
         }
@@ -25,10 +27,10 @@ extension Table {
 }
 
 /// Joins as many items as fit in `maxLength` characters, followed by the number of omitted items.
-private func abbreviatedList(_ texts: [String], count: Int, upTo maxLength: Int) -> String {
-    guard let first = texts.first else { return count > 0 ? "\(count)" : "-" }
+private func abbreviatedList(_ texts: [String], totalCount: Int, maxLength: Int) -> String {
+    guard let first = texts.first else { return totalCount > 0 ? "\(totalCount)" : "-" }
     var shown = truncateText(first, to: maxLength)
-    var omitted = count - 1
+    var omitted = totalCount - 1
     for text in texts.dropFirst() {
         let longer = "\(shown), \(text)"
         let suffixLength = omitted > 1 ? ", \(omitted - 1) more".count : 0
@@ -40,8 +42,8 @@ private func abbreviatedList(_ texts: [String], count: Int, upTo maxLength: Int)
 }
 
 extension WorkerDocument {
-    fileprivate func runningTaskLabels(at now: Double) -> [String] {
-        running.map { "\($0.taskType) \(formatAge(now - Double($0.since.milliseconds) / 1000))" }
+    fileprivate func runningTaskLabels(atUnixTime now: Double) -> [String] {
+        running.map { "\($0.taskType) \(formatAge(seconds: now - Double($0.since.milliseconds) / 1000))" }
     }
 
     fileprivate var slotsCell: Table.Cell {
@@ -52,10 +54,10 @@ extension WorkerDocument {
     fileprivate var lastSeenCell: Table.Cell {
         guard state != "silent" else {
             return Table.Cell(
-                lastHeardAgeSeconds.map { "\(formatAge($0)) ago (unresponsive)" } ?? "unresponsive", .yellow)
+                lastHeardAgeSeconds.map { "\(formatAge(seconds: $0)) ago (unresponsive)" } ?? "unresponsive", .yellow)
         }
         if isShared { return Table.Cell("duplicate name", .red) }
         if state == "stopping" { return Table.Cell("stopping") }
-        return Table.Cell(lastHeardAgeSeconds.map { $0 < 1 ? "now" : "\(formatAge($0)) ago" } ?? "-")
+        return Table.Cell(lastHeardAgeSeconds.map { $0 < 1 ? "now" : "\(formatAge(seconds: $0)) ago" } ?? "-")
     }
 }

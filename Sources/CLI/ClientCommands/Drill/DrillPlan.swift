@@ -29,9 +29,9 @@ struct DrillPlan: Sendable {
     /// Three in four faults are kills. A pause may be shorter or longer than the cluster's failure detection timeout.
     /// Each fault ends before the next one is due, not counting the time that the restart itself takes.
     ///
-    /// - Parameter running: The numbers of the nodes that may be chosen, in ascending order.
-    mutating func nextFault(running: [Int]) -> Fault? {
-        guard let index = running.randomElement(using: &random) else { return nil }
+    /// - Parameter runningNodeNumbers: The numbers of the nodes that may be chosen, in ascending order.
+    mutating func nextFault(runningNodeNumbers: [Int]) -> Fault? {
+        guard let index = runningNodeNumbers.randomElement(using: &random) else { return nil }
         let longest = min(interval.milliseconds / 2, 4000)
         let time = Duration.milliseconds(Int64.random(in: longest / 4...longest, using: &random))
         return Int.random(in: 0..<4, using: &random) < 3 ? .kill(index, restartAfter: time) : .pause(index, for: time)

@@ -12,9 +12,10 @@ struct DrillRecord: Sendable {
         var isKill: Bool
         /// Tasks submitted to the node just before the kill, so that it has work to fail over.
         var burst: [TaskID] = []
-        /// Highest-priority tasks submitted last, which no backlog delays on the node's successor.
+        /// Highest-priority tasks submitted right before the kill. They measure the failover time alone, because they
+        /// skip the backlog on the node that takes over.
         var probes: [TaskID] = []
-        /// When another node became the owner. Nil if no failover was needed or observed.
+        /// When another node took over the killed node's tasks. Nil if no failover was needed or observed.
         var failoverAt: Timestamp?
     }
 
@@ -35,7 +36,8 @@ struct DrillRecord: Sendable {
 
     struct Task: Sendable {
         var acceptedAt: Timestamp
-        /// The most recently fetched state of the task, or its first final state.
+        /// The most recently fetched state of the task, which stays fixed once the task has finished. Nil if the task
+        /// has not been fetched yet.
         var document: TaskDocument?
         /// All distinct outcomes that nodes have reported for the task.
         var outcomes: Set<Outcome> = []

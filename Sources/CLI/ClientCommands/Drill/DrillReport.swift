@@ -44,7 +44,8 @@ struct DrillReport: Sendable {
     let unexpectedExits: [String]
     /// For each kill, the time until the first task owned by the killed node started elsewhere, in ascending order.
     let failoverTimes: [Duration]
-    /// Like `failoverTimes`, but only for tasks of normal priority, which wait behind the backlog of the other nodes.
+    /// For each kill, the time until the killed node's first normal-priority task started elsewhere, in ascending
+    /// order. This includes the wait behind the other nodes' backlog.
     let backlogTimes: [Duration]
 
     init(_ record: DrillRecord) {
@@ -61,7 +62,7 @@ struct DrillReport: Sendable {
         var causes: [RerunCause: Int] = [:]
         for (id, nodes) in record.runs where nodes.count > 1 {
             guard let task = record.tasks[id] else { continue }
-            causes[Self.rerunCause(of: task, ranOn: nodes, record.faults), default: 0] += 1
+            causes[Self.rerunCause(of: task, ranOnNodes: nodes, faults: record.faults), default: 0] += 1
         }
         rerunCounts = causes
         discarded = record.tasks.values.reduce(0) { $0 + Int($1.document?.duplicatesDiscarded ?? 0) }
@@ -72,12 +73,15 @@ struct DrillReport: Sendable {
         pauses = record.faults.count - kills
         unexpectedExits = record.unexpectedExits
         let killed = record.faults.filter(\.isKill)
-        failoverTimes = killed.compactMap { Self.timeToFirstStart(of: $0.probes + $0.burst, after: $0, record.tasks) }
+        failoverTimes = killed.compactMap {
+            Self.timeToFirstStart(of: $0.probes + $0.burst, after: $0, tasks: record.tasks)
+        }
+        .sorted()
+        backlogTimes = killed.compactMap { Self.timeToFirstStart(of: $0.burst, after: $0, tasks: record.tasks) }
             .sorted()
-        backlogTimes = killed.compactMap { Self.timeToFirstStart(of: $0.burst, after: $0, record.tasks) }.sorted()
     }
 
-    private static func rerunCause(of task: DrillRecord.Task, ranOn nodes: [String], _ faults: [DrillRecord.Fault])
+    private static func rerunCause(of task: DrillRecord.Task, ranOnNodes nodes: [String], faults: [DrillRecord.Fault])
         -> RerunCause
     {
         guard let document = task.document else { return .unexplained }
@@ -90,10 +94,10 @@ struct DrillReport: Sendable {
         return document.attempt > 1 ? .retried : .unexplained
     }
 
-    /// Returns the time from a kill until the first of the given tasks started on another node. Starts before the
-    /// failover do not count, because those tasks were leased before the kill.
+    /// Returns the time from a kill until the first of the given tasks started on another node, or nil if no failover
+    /// or start was observed. Starts before the failover do not count, because those tasks were leased before the kill.
     private static func timeToFirstStart(
-        of ids: [TaskID], after kill: DrillRecord.Fault, _ tasks: [TaskID: DrillRecord.Task]
+        of ids: [TaskID], after kill: DrillRecord.Fault, tasks: [TaskID: DrillRecord.Task]
     )
         -> Duration?
     {
@@ -126,12 +130,12 @@ struct DrillReport: Sendable {
             "\(exitCode == 0 ? "PASSED" : "FAILED"): \(counts), \(conflictingResults.count) with conflicting results\(exits)"
     }
 
-    /// Lines with the failover time with and without queue wait. They are separate because the wait depends on the
-    /// load, not on failover speed.
+    /// The report lines for the failover time, first without and then with the time that tasks waited in the queue. The
+    /// two are separate, because queue wait depends on the load and not on failover speed.
     private var failoverTimeLines: [String] {
         func percentileSummary(_ times: [Duration]) -> String? {
             times.last.map {
-                "p50 \(formatDuration(times[times.count / 2], digits: 2)), max \(formatDuration($0, digits: 2))"
+                "p50 \(formatDuration(times[times.count / 2], decimalPlaces: 2)), max \(formatDuration($0, decimalPlaces: 2))"
             }
         }
         guard let failover = percentileSummary(failoverTimes) else { return ["Failover time: not measured"] }
@@ -141,10 +145,13 @@ struct DrillReport: Sendable {
     }
 
     private func statisticsLines(_ terminal: Terminal) -> [String] {
-        func formatCountLine(_ title: String, _ count: Int, _ remark: String = "", isBad: Bool = false) -> String {
+        func formatCountLine(_ title: String, _ count: Int, _ remark: String = "", isHighlighted: Bool = false)
+            -> String
+        {
             let value = String(count)
             let fill = String(repeating: " ", count: max(1, 28 - title.count - value.count))
-            return title + fill + terminal.colorize(value, isBad ? .red : nil) + (remark.isEmpty ? "" : "   " + remark)
+            return title + fill + terminal.colorize(value, isHighlighted ? .red : nil)
+                + (remark.isEmpty ? "" : "   " + remark)
         }
         var failedSubmissions: [String] = []
         if rejected > 0 { failedSubmissions.append("\(rejected) rejected") }
@@ -159,11 +166,11 @@ struct DrillReport: Sendable {
                 failedSubmissions.isEmpty ? "" : "(other submissions: \(failedSubmissions.joined(separator: ", ")))"
             ),
             formatCountLine("Completed", completed, others.isEmpty ? "" : "(other tasks: \(others))"),
-            formatCountLine("Lost", lost.count, Self.abbreviatedIDs(lost), isBad: !lost.isEmpty),
+            formatCountLine("Lost", lost.count, Self.abbreviatedIDs(lost), isHighlighted: !lost.isEmpty),
             formatCountLine(
                 "Conflicting results", conflictingResults.count,
                 conflictingResults.isEmpty ? duplicates : Self.abbreviatedIDs(conflictingResults),
-                isBad: !conflictingResults.isEmpty),
+                isHighlighted: !conflictingResults.isEmpty),
             formatCountLine("Ran more than once", rerunCounts.values.reduce(0, +)),
         ]
         let order: [RerunCause] = [.interrupted, .fault, .retried, .unexplained]
@@ -198,7 +205,7 @@ struct DrillDocument: Encodable {
     var ranMoreThanOnce: [String: Int]
     var failedSubmissions: [String: Int]
     var unexpectedExits: [String]
-    /// One value for each measured kill, in ascending order.
+    /// The failover time of each measured kill, in seconds and in ascending order.
     var failoverSeconds: [Double]
     var backlogSeconds: [Double]
 

@@ -108,24 +108,25 @@ actor DrillRunner {
 
     /// Resumes paused nodes and restarts nodes that are not running. Records any node that exited unexpectedly.
     ///
-    /// - Parameter only: If set, only nodes with this status are restored.
-    func restoreNodes(only: LocalClusterState.Node.ProcessStatus? = nil) async throws {
-        for node in try faults.home.requireState().nodes where only == nil || node.processStatus == only {
+    /// - Parameter requiredStatus: The status of the nodes to restore, or nil to restore all nodes.
+    func restoreNodes(withStatus requiredStatus: LocalClusterState.Node.ProcessStatus? = nil) async throws {
+        for node in try faults.home.requireState().nodes
+        where requiredStatus == nil || node.processStatus == requiredStatus {
             switch node.processStatus {
             case .running: break
-            case .paused: _ = try await faults.resumeNode(node.index)
-            case .killed, .stopped: _ = try await faults.startNode(node.index)
+            case .paused: _ = try await faults.resumeNode(number: node.index)
+            case .killed, .stopped: _ = try await faults.startNode(number: node.index)
             case .exited:
                 record.unexpectedExits.append(node.name)
                 await logEvent(
                     "          \(node.name) exited unexpectedly; last log lines:\n"
-                        + logExcerpt(of: logPath(node), lineCount: 5))
-                _ = try await faults.startNode(node.index)
+                        + logExcerpt(of: logPath(of: node), lineCount: 5))
+                _ = try await faults.startNode(number: node.index)
             }
         }
     }
 
-    private func logPath(_ node: LocalClusterState.Node) -> String { faults.home.logFile(of: node) }
+    private func logPath(of node: LocalClusterState.Node) -> String { faults.home.logFile(of: node) }
 
     // MARK: Load
 
@@ -144,8 +145,8 @@ actor DrillRunner {
         return SubmissionDocument(taskType: "sleep", payload: RawJSON(Array(payload.utf8)))
     }
 
-    /// High-priority tasks that measure the failover time. A task that becomes due before the kill would finish too
-    /// early, and the time until the kill is unknown, so their delays are staggered.
+    /// High-priority tasks that measure the failover time, submitted just before a kill. Their delays are staggered so
+    /// that some become due right after the kill, whose exact time is not known in advance.
     private var probeTasks: [SubmissionDocument] {
         [0.025, 0.05, 0.1, 0.2, 0.4, 0.8].map { delay in
             var task = ordinaryTask
@@ -165,7 +166,7 @@ actor DrillRunner {
         let now = Timestamp.now
         let response: ClusterClient.Response
         do {
-            response = try await ClusterClient.sendRaw(
+            response = try await ClusterClient.sendThrowingTransportError(
                 .post, "/api/tasks/batch", to: node.url, body: body, timeout: .seconds(5))
         } catch let transportError as ClusterClient.TransportError {
             if transportError.mayHaveArrived {
@@ -204,7 +205,8 @@ actor DrillRunner {
             let ids = unchecked.prefix(Self.batchSize)
             unchecked.removeFirst(ids.count)
             for id in ids {
-                let isFinished = try await pollTask(id, at: nodes[plan.randomNodeIndex(count: nodes.count)])
+                let isFinished = try await pollWhetherTaskFinished(
+                    id, at: nodes[plan.randomNodeIndex(count: nodes.count)])
                 if !isFinished { unchecked.append(id) }
             }
             try await sleepUnlessStopped(for: .milliseconds(50))
@@ -213,10 +215,11 @@ actor DrillRunner {
 
     /// Fetches and records a task's state, and returns whether the task has finished. Returns false if the request
     /// fails.
-    private func pollTask(_ id: TaskID, at node: LocalClusterState.Node) async throws -> Bool {
+    private func pollWhetherTaskFinished(_ id: TaskID, at node: LocalClusterState.Node) async throws -> Bool {
         let response: ClusterClient.Response
         do {
-            response = try await ClusterClient.sendRaw(.get, "/api/tasks/\(id)", to: node.url, timeout: .seconds(2))
+            response = try await ClusterClient.sendThrowingTransportError(
+                .get, "/api/tasks/\(id)", to: node.url, timeout: .seconds(2))
         } catch is ClusterClient.TransportError {
             return false
         }
@@ -231,7 +234,7 @@ actor DrillRunner {
             for offset in 0..<2 * Self.concurrency {
                 group.addTask {
                     for index in stride(from: offset, to: ids.count, by: 2 * Self.concurrency) {
-                        for node in nodes { _ = try await self.pollTask(ids[index], at: node) }
+                        for node in nodes { _ = try await self.pollWhetherTaskFinished(ids[index], at: node) }
                     }
                 }
             }
@@ -247,12 +250,15 @@ actor DrillRunner {
         try await sleepUnlessStopped(for: settings.interval / 2)
         while !isStopRequested {
             count += 1
-            try await restoreNodes(only: .exited)
+            try await restoreNodes(withStatus: .exited)
             let running = try faults.home.requireState().nodes.filter { $0.processStatus == .running }.map(\.index)
-            if let fault = plan.nextFault(running: running), let node = nodes.first(where: { $0.index == fault.node }) {
+            if let fault = plan.nextFault(runningNodeNumbers: running),
+                let node = nodes.first(where: { $0.index == fault.node })
+            {
                 switch fault {
-                case .kill(_, let downtime): try await killAndRestart(node, restartAfter: downtime, since: startTime)
-                case .pause(_, let time): try await pauseAndResume(node, for: time, since: startTime)
+                case .kill(_, let downtime):
+                    try await killAndRestart(node, restartAfter: downtime, drillStartedAt: startTime)
+                case .pause(_, let time): try await pauseAndResume(node, for: time, drillStartedAt: startTime)
                 }
             }
             try await sleepUnlessStopped(
@@ -261,37 +267,39 @@ actor DrillRunner {
     }
 
     private func killAndRestart(
-        _ node: LocalClusterState.Node, restartAfter time: Duration, since startTime: ContinuousClock.Instant
+        _ node: LocalClusterState.Node, restartAfter time: Duration, drillStartedAt startTime: ContinuousClock.Instant
     ) async throws {
         let size = Double(slots) * settings.burstSeconds / (settings.taskDuration / .seconds(1))
         let burst = try await submit(max(1, Int(size)), to: node)
         try await sleepUnlessStopped(for: .milliseconds(100))
         let urgent = try await submit(probeTasks, to: node)
-        let at = Timestamp(try await faults.killNode(node.index).at)
+        let at = Timestamp(try await faults.killNode(number: node.index).at)
         let faultIndex = record.faults.count
         record.faults.append(DrillRecord.Fault(node: node.name, at: at, isKill: true, burst: burst, probes: urgent))
         let killed = ContinuousClock.now
-        await logEvent("\(formatDuration(killed - startTime).leftPadded(8))  killed \(node.name)")
-        let others = ClusterClient(nodes: nodes.filter { $0.index != node.index }.map(\.url))
+        await logEvent("\(formatDuration(killed - startTime).leftPadded(toWidth: 8))  killed \(node.name)")
+        let survivingNodes = ClusterClient(nodes: nodes.filter { $0.index != node.index }.map(\.url))
         while ContinuousClock.now - killed < time {
             if record.faults[faultIndex].failoverAt == nil {
-                record.faults[faultIndex].failoverAt = try await fetchFailoverTime(from: node.name, since: at, others)
+                record.faults[faultIndex].failoverAt = try await fetchFailoverTime(
+                    ofKilledNode: node.name, since: at, using: survivingNodes)
             }
             // Wait even if the drill is over, because a node that restarts too early causes no failover.
             try await Task.sleep(for: .milliseconds(50))
         }
-        _ = try await faults.startNode(node.index)
+        _ = try await faults.startNode(number: node.index)
         record.faults[faultIndex].recoveredAt = .now
-        await logEvent("\(formatDuration(ContinuousClock.now - startTime).leftPadded(8))  restarted \(node.name)")
+        await logEvent(
+            "\(formatDuration(ContinuousClock.now - startTime).leftPadded(toWidth: 8))  restarted \(node.name)")
     }
 
     private func fetchFailoverTime(
-        from node: String, since time: Timestamp, _ others: ClusterClient
+        ofKilledNode node: String, since time: Timestamp, using survivingNodes: ClusterClient
     ) async throws -> Timestamp? {
-        guard !others.nodes.isEmpty else { return nil }
+        guard !survivingNodes.nodes.isEmpty else { return nil }
         let response: ClusterClient.Response
         do {
-            response = try await others.fetchFirstAcceptableResponse("/api/cluster") { $0.status == 200 }
+            response = try await survivingNodes.fetchFirstAcceptableResponse("/api/cluster") { $0.status == 200 }
         } catch let failure as CommandFailure where failure.code == 2 {
             return nil
         }
@@ -303,16 +311,16 @@ actor DrillRunner {
     }
 
     private func pauseAndResume(
-        _ node: LocalClusterState.Node, for time: Duration, since startTime: ContinuousClock.Instant
+        _ node: LocalClusterState.Node, for time: Duration, drillStartedAt startTime: ContinuousClock.Instant
     ) async throws {
-        _ = try await faults.pauseNode(node.index)
+        _ = try await faults.pauseNode(number: node.index)
         let faultIndex = record.faults.count
         record.faults.append(DrillRecord.Fault(node: node.name, at: .now, isKill: false))
         await logEvent(
-            "\(formatDuration(ContinuousClock.now - startTime).leftPadded(8))  paused \(node.name) for \(formatDuration(time))"
+            "\(formatDuration(ContinuousClock.now - startTime).leftPadded(toWidth: 8))  paused \(node.name) for \(formatDuration(time))"
         )
         try await Task.sleep(for: time)
-        _ = try await faults.resumeNode(node.index)
+        _ = try await faults.resumeNode(number: node.index)
         record.faults[faultIndex].recoveredAt = .now
     }
 }
@@ -324,5 +332,5 @@ extension Timestamp {
 }
 
 extension String {
-    func leftPadded(_ width: Int) -> String { String(repeating: " ", count: max(0, width - count)) + self }
+    func leftPadded(toWidth width: Int) -> String { String(repeating: " ", count: max(0, width - count)) + self }
 }

@@ -8,11 +8,11 @@ package struct LaunchError: Error, CustomStringConvertible {
 }
 
 /// Starts a process that outlives this one. The child runs in a new session, reads from `/dev/null` and appends its
-/// output to `log`. All other descriptors are closed, and no signal is ignored or blocked.
+/// output to the file at `logPath`. All other descriptors are closed, and no signal is ignored or blocked.
 ///
 /// `posix_spawn` does this setup in C between fork and exec, so no memory or lock of this process is touched.
 func launchDetached(
-    _ executable: String, _ arguments: [String], environment: [String: String], log: String
+    executable: String, arguments: [String], environment: [String: String], logPath: String
 ) throws(LaunchError) -> ProcessIdentity {
     func throwIfNonzero(errorCode code: Int32) throws(LaunchError) {
         if code != 0 { throw LaunchError(executable: executable, reason: String(cString: strerror(code))) }
@@ -23,10 +23,10 @@ func launchDetached(
     defer { posix_spawn_file_actions_destroy(&actions) }
     try throwIfNonzero(errorCode: posix_spawn_file_actions_addopen(&actions, 0, "/dev/null", O_RDONLY, 0))
     try throwIfNonzero(
-        errorCode: posix_spawn_file_actions_addopen(&actions, 1, log, O_WRONLY | O_CREAT | O_APPEND, 0o644))
+        errorCode: posix_spawn_file_actions_addopen(&actions, 1, logPath, O_WRONLY | O_CREAT | O_APPEND, 0o644))
     try throwIfNonzero(errorCode: posix_spawn_file_actions_adddup2(&actions, 1, 2))
-    // Descriptors inherited from a shell lack close-on-exec. Any descriptor opened concurrently with this loop has the
-    // flag.
+    // Close descriptors explicitly, because those inherited from a shell lack the close-on-exec flag. A descriptor that
+    // another thread opens during this loop has the flag, so missing it is harmless.
     for descriptor in try openDescriptors() where descriptor > 2 {
         try throwIfNonzero(errorCode: posix_spawn_file_actions_addclose(&actions, descriptor))
     }

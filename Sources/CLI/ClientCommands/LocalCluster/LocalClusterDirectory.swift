@@ -79,14 +79,14 @@ package struct LocalClusterDirectory: Sendable {
         return state
     }
 
-    func requireNode(_ index: Int, in state: LocalClusterState) throws -> LocalClusterState.Node {
-        if let node = state.node(index) { return node }
+    func requireNode(number nodeNumber: Int, in state: LocalClusterState) throws -> LocalClusterState.Node {
+        if let node = state.node(number: nodeNumber) { return node }
         let known = state.nodes.map(\.name).joined(separator: ", ")
-        throw CommandFailure("node-\(index) does not exist; the local cluster has \(known)")
+        throw CommandFailure("node-\(nodeNumber) does not exist; the local cluster has \(known)")
     }
 
-    package func dataDirectory(ofNode index: Int) throws -> String {
-        dataDirectory(of: try requireNode(index, in: requireState()))
+    package func dataDirectory(ofNodeNumber nodeNumber: Int) throws -> String {
+        dataDirectory(of: try requireNode(number: nodeNumber, in: requireState()))
     }
 
     /// Holds an exclusive lock on the directory while `body` runs, so that two commands never change the cluster

@@ -28,10 +28,12 @@ struct LocalClusterState: Codable, Equatable, Sendable {
         var peerPort: UInt16
         /// Additional node settings by key, such as `sync`, which are kept across restarts. Nil if none was ever given.
         var settings: [String: String]?
-        /// The most recently started process, which may have exited since.
+        /// The node's most recently started process, which may have exited since. Nil if the node was never started, or
+        /// was stopped by `down`.
         var process: ProcessIdentity?
         var startedAt: Date?
-        /// The last action that a command performed on the process.
+        /// The last kill, pause or stop that a command applied to the process. Nil after the node is started or
+        /// resumed.
         var lastAction: Action?
 
         var name: String { "node-\(index)" }
@@ -48,9 +50,9 @@ struct LocalClusterState: Codable, Equatable, Sendable {
         var at: Date
     }
 
-    func node(_ index: Int) -> Node? { nodes.first { $0.index == index } }
+    func node(number index: Int) -> Node? { nodes.first { $0.index == index } }
 
-    mutating func update(_ node: Node) {
+    mutating func insertOrReplace(_ node: Node) {
         if let position = nodes.firstIndex(where: { $0.index == node.index }) {
             nodes[position] = node
         } else {
@@ -93,9 +95,9 @@ extension LocalClusterState.Node {
 
 extension LocalClusterState.Node.ProcessStatus {
     /// Describes the status for display, such as `killed 3s ago`.
-    func text(at now: Date) -> String {
+    func displayText(at now: Date) -> String {
         func elapsedTimeSuffix(since date: Date?) -> String {
-            date.map { " " + formatAge(now.timeIntervalSince($0)) + " ago" } ?? ""
+            date.map { " " + formatAge(seconds: now.timeIntervalSince($0)) + " ago" } ?? ""
         }
         switch self {
         case .running: return "running"

@@ -6,8 +6,8 @@ struct LocalFaultInjector {
     let home: LocalClusterDirectory
 
     /// Sends SIGKILL and waits for the process to exit. Returns the node and the time at which the signal was sent.
-    func killNode(_ index: Int) async throws -> (node: LocalClusterState.Node, at: Date) {
-        try await updateNode(index) { node in
+    func killNode(number: Int) async throws -> (node: LocalClusterState.Node, at: Date) {
+        try await modifyAndSaveNode(number: number) { node in
             guard let process = node.process, process.sendSignal(SIGKILL) else { throw Self.notRunningError(node) }
             let at = Date.now
             guard try await process.waitForExit(within: .seconds(5)) else {
@@ -19,8 +19,8 @@ struct LocalFaultInjector {
     }
 
     /// Suspends the node's process with SIGSTOP.
-    func pauseNode(_ index: Int) async throws -> LocalClusterState.Node {
-        try await updateNode(index) { node in
+    func pauseNode(number: Int) async throws -> LocalClusterState.Node {
+        try await modifyAndSaveNode(number: number) { node in
             if case .paused = node.processStatus { throw CommandFailure("\(node.name) is already paused") }
             guard let process = node.process, process.sendSignal(SIGSTOP) else { throw Self.notRunningError(node) }
             node.lastAction = LocalClusterState.Action(kind: .paused, at: .now)
@@ -28,11 +28,12 @@ struct LocalFaultInjector {
         }
     }
 
-    /// Resumes the node's process with SIGCONT. Returns the node and the time at which it was paused.
-    func resumeNode(_ index: Int) async throws -> (node: LocalClusterState.Node, since: Date?) {
-        try await updateNode(index) { node in
+    /// Resumes the node's process with SIGCONT. Returns the node and the time at which it was paused, which is nil if
+    /// another program paused it.
+    func resumeNode(number: Int) async throws -> (node: LocalClusterState.Node, since: Date?) {
+        try await modifyAndSaveNode(number: number) { node in
             guard case .paused(let since) = node.processStatus, node.process?.sendSignal(SIGCONT) == true else {
-                throw CommandFailure("\(node.name) is not paused (\(node.processStatus.text(at: .now)))")
+                throw CommandFailure("\(node.name) is not paused (\(node.processStatus.displayText(at: .now)))")
             }
             node.lastAction = nil
             return (node, since)
@@ -40,34 +41,34 @@ struct LocalFaultInjector {
     }
 
     /// Starts a node that is not running, with its previous directory and ports.
-    func startNode(_ index: Int) async throws -> LocalClusterState.Node {
+    func startNode(number: Int) async throws -> LocalClusterState.Node {
         try await home.withLock {
             var state = try home.requireState()
-            var node = try home.requireNode(index, in: state)
+            var node = try home.requireNode(number: number, in: state)
             guard node.process?.isAlive != true else { throw CommandFailure("\(node.name) is already running") }
             let nodes = try LocalNodeLauncher(home: home)
             try nodes.reassignPortsIfNeeded(of: &node, in: state, ports: .defaultPorts)
             try nodes.start(&node, in: state)
-            state.update(node)
+            state.insertOrReplace(node)
             try home.save(state)
             return node
         }
     }
 
-    private func updateNode<Result>(
-        _ index: Int, _ body: (inout LocalClusterState.Node) async throws -> Result
+    private func modifyAndSaveNode<Result>(
+        number: Int, _ body: (inout LocalClusterState.Node) async throws -> Result
     ) async throws -> Result {
         try await home.withLock {
             var state = try home.requireState()
-            var node = try home.requireNode(index, in: state)
+            var node = try home.requireNode(number: number, in: state)
             let result = try await body(&node)
-            state.update(node)
+            state.insertOrReplace(node)
             try home.save(state)
             return result
         }
     }
 
     private static func notRunningError(_ node: LocalClusterState.Node) -> CommandFailure {
-        CommandFailure("\(node.name) is not running (\(node.processStatus.text(at: .now)))")
+        CommandFailure("\(node.name) is not running (\(node.processStatus.displayText(at: .now)))")
     }
 }

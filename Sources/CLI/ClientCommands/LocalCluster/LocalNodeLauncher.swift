@@ -12,34 +12,37 @@ struct LocalNodeLauncher {
     }
 
     /// Creates the state of a new node, with free ports.
-    func makeNode(_ index: Int, in state: LocalClusterState, ports: PortChoice) throws -> LocalClusterState.Node {
+    func makeNode(number index: Int, in state: LocalClusterState, ports: PortChoice) throws -> LocalClusterState.Node {
         let taken = state.ports
-        let http = try ports.httpPort(index: index, taken: taken)
+        let http = try ports.httpPort(nodeNumber: index, takenPorts: taken)
         let preferredPeerPort = 9000 + UInt16(clamping: index - 1)
-        guard let peer = Ports.firstFree(from: preferredPeerPort, udp: true, except: taken.union([http])) else {
+        guard let peer = Ports.firstFreePort(from: preferredPeerPort, includingUDP: true, except: taken.union([http]))
+        else {
             throw CommandFailure("no free peer port for node-\(index) at or above \(preferredPeerPort)")
         }
         return LocalClusterState.Node(index: index, httpPort: http, peerPort: peer)
     }
 
-    /// Checks the ports of a stopped node. If they are now in use, assigns new ports for `--ports auto` and throws
-    /// otherwise.
+    /// Checks that the ports of a stopped node are still free. If they are in use, assigns new ports under `--ports
+    /// auto`, and throws otherwise.
     ///
-    /// - Parameter isExplicit: True if the user passed `--ports`, which also moves the node to the requested HTTP port.
+    /// - Parameter isChosenByUser: True if the user passed `--ports`, which also moves the node to the requested HTTP
+    ///   port.
     func reassignPortsIfNeeded(
-        of node: inout LocalClusterState.Node, in state: LocalClusterState, ports: PortChoice, isExplicit: Bool = false
+        of node: inout LocalClusterState.Node, in state: LocalClusterState, ports: PortChoice,
+        isChosenByUser: Bool = false
     ) throws {
-        if isExplicit, case .fixed(let start) = ports, Int(node.httpPort) != Int(start) + node.index - 1 {
-            node.httpPort = try ports.httpPort(index: node.index, taken: state.ports)
+        if isChosenByUser, case .fixed(let start) = ports, Int(node.httpPort) != Int(start) + node.index - 1 {
+            node.httpPort = try ports.httpPort(nodeNumber: node.index, takenPorts: state.ports)
         }
         let isHTTPFree = Ports.isFree(node.httpPort)
-        let isPeerFree = Ports.isFree(node.peerPort, udp: true)
+        let isPeerFree = Ports.isFree(node.peerPort, includingUDP: true)
         if isHTTPFree && isPeerFree { return }
         guard ports == .automatic else {
-            try requireFreePort(node.httpPort, for: node.name)
-            return try requireFreePort(node.peerPort, for: node.name)
+            try requireFreePort(node.httpPort, forNodeNamed: node.name)
+            return try requireFreePort(node.peerPort, forNodeNamed: node.name)
         }
-        let fresh = try makeNode(node.index, in: state, ports: ports)
+        let fresh = try makeNode(number: node.index, in: state, ports: ports)
         node.httpPort = fresh.httpPort
         node.peerPort = fresh.peerPort
     }
@@ -50,19 +53,22 @@ struct LocalNodeLauncher {
         try home.createDirectory(home.workDirectory)
         var environment = ProcessInfo.processInfo.environment
         if let redis = state.redis, let password = try home.redisPassword(of: state) {
-            // An inherited value under the other name would conflict with this one.
+            // The Redis setting has two environment variable names. Clear the newer one, because an inherited value
+            // would conflict with the value set here.
             environment[LocalNodeSetting.redis.environmentName] = nil
             environment[LocalNodeSetting.redis.releasedEnvironmentName] =
                 "redis://:\(password)@127.0.0.1:\(redis.port)/0"
         }
         node.process = try launchDetached(
-            executable, arguments(of: node, in: state), environment: environment, log: home.logFile(of: node))
+            executable: executable, arguments: launchArguments(for: node, in: state), environment: environment,
+            logPath: home.logFile(of: node))
         node.startedAt = .now
         node.lastAction = nil
     }
 
-    /// Returns the arguments that start the node. They use the released names of settings, which every version accepts.
-    func arguments(of node: LocalClusterState.Node, in state: LocalClusterState) -> [String] {
+    /// Returns the command-line arguments that start the node. Renamed settings use their original names, which every
+    /// version accepts.
+    func launchArguments(for node: LocalClusterState.Node, in state: LocalClusterState) -> [String] {
         let peer = "127.0.0.1:\(node.peerPort)"
         var arguments = [
             "node", "--name", node.name, "--http", "127.0.0.1:\(node.httpPort)", "--peer", peer, "--gossip", peer,
@@ -80,7 +86,8 @@ struct LocalNodeLauncher {
             "127.0.0.1:\($0.peerPort)"
         }
         if !seeds.isEmpty { arguments += ["--seeds", seeds.joined(separator: ",")] }
-        // The nodes inherit settings from the environment, and a flag would override them.
+        // Omit a flag whose setting is already in the environment, because the flag would override the value that the
+        // node inherits.
         if !isSetInEnvironment(.webhookSecrets), FileManager.default.fileExists(atPath: home.secretsFile) {
             arguments += [LocalNodeSetting.webhookSecrets.releasedFlag, home.secretsFile]
         }
@@ -107,7 +114,7 @@ struct LocalNodeLauncher {
                     "\(node.name) exited during startup:\n" + logExcerpt(of: home.logFile(of: node), lineCount: 10))
             }
             var notReady: [LocalClusterState.Node] = []
-            for node in waiting where await !ClusterClient.isNodeReady(node.url) { notReady.append(node) }
+            for node in waiting where await !ClusterClient.isNodeReady(at: node.url) { notReady.append(node) }
             waiting = notReady
             await progress(nodes.count - waiting.count)
             return waiting.isEmpty
@@ -116,7 +123,7 @@ struct LocalNodeLauncher {
         let names = waiting.map(\.name).joined(separator: ", ")
         var reasons: [String] = []
         for node in waiting {
-            let reason = await ClusterClient.notReadyReason(of: node.url)
+            let reason = await ClusterClient.fetchNotReadyReason(from: node.url)
             reasons.append(reason ?? "\(node.name):\n" + logExcerpt(of: home.logFile(of: node), lineCount: 5))
         }
         throw CommandFailure(

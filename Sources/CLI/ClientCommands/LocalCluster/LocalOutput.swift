@@ -10,7 +10,7 @@ struct LocalOutput: ParsableArguments {
     func printMessage(_ line: String) { if !json { ApusClientCommands.printOutput(line) } }
 
     /// Prints the message, or with `--json` the state of the node.
-    func printNodeState(_ node: LocalClusterState.Node, _ message: String) throws {
+    func printNodeState(_ node: LocalClusterState.Node, orMessage message: String) throws {
         if json {
             try ApusClientCommands.printJSON(encoding: LocalNodeDocument(node))
         } else {
@@ -48,7 +48,7 @@ struct LocalClusterDocument: Encodable {
     var name: String?
     var directory: String
     var nodes: [LocalNodeDocument]
-    /// Nil unless Redis is running.
+    /// The port of the cluster's Redis server. Nil unless Redis is running.
     var redisPort: UInt16?
 
     init(_ state: LocalClusterState?, in home: LocalClusterDirectory) {

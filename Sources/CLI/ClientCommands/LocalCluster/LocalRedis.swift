@@ -7,12 +7,12 @@ import Foundation
 struct LocalRedis {
     let home: LocalClusterDirectory
 
-    /// Starts Redis unless it is running, and returns a message for the user. The port is kept, since running nodes use
-    /// it.
+    /// Starts Redis unless it is already running, and returns a status message for the user. Redis keeps its previous
+    /// port if possible, because running nodes are configured with that port.
     ///
     /// A cluster that has never had Redis runs without it while `redis-server` is not installed. Redis is added only
     /// when all nodes are stopped, so that they all store results in the same place.
-    func ensureRunning(in state: inout LocalClusterState) async throws -> String {
+    func startIfNeededAndDescribe(updating state: inout LocalClusterState) async throws -> String {
         if state.redis == nil {
             let consequence = "Nodes find each other through seeds and store results themselves."
             if findExecutable("redis-server") == nil {
@@ -31,7 +31,7 @@ struct LocalRedis {
             return "Redis is running on port \(redis.port)."
         }
         let port = try choosePort(for: state)
-        let process = try await start(port: port, password: try home.redisPassword(of: state))
+        let process = try await launchServer(port: port, password: try home.redisPassword(of: state))
         state.redis = LocalClusterState.Redis(port: port, process: process)
         try home.save(state)
         return "Started Redis on port \(port)."
@@ -41,20 +41,20 @@ struct LocalRedis {
         if let port = state.redis?.port {
             if Ports.isFree(port) { return port }
             if state.nodes.contains(where: { $0.process?.isAlive == true }) {
-                let holder = Ports.listeningProcess(of: port).map { " by \($0)" } ?? ""
+                let holder = Ports.describeProcess(listeningOn: port).map { " by \($0)" } ?? ""
                 throw CommandFailure(
                     "cannot restart Redis: the running nodes expect it on port \(port), which is in use\(holder); "
                         + "free the port, or run `\(programName) down` and `\(programName) up`")
             }
         }
         // Avoid the default port, so that this server is not mistaken for the machine's own Redis.
-        guard let port = Ports.firstFree(from: 6400, except: state.ports) else {
+        guard let port = Ports.firstFreePort(from: 6400, except: state.ports) else {
             throw CommandFailure("no free port for Redis at or above 6400")
         }
         return port
     }
 
-    private func start(port: UInt16, password: String?) async throws -> ProcessIdentity {
+    private func launchServer(port: UInt16, password: String?) async throws -> ProcessIdentity {
         guard let executable = findExecutable("redis-server") else {
             throw CommandFailure(
                 "the cluster in \(home.path) stores its results in Redis, but redis-server is not in PATH; "
@@ -62,17 +62,21 @@ struct LocalRedis {
         }
         try home.createDirectory(home.redisDirectory)
         let log = home.redisDirectory + "/log"
-        // With the append-only file enabled but missing, Redis would ignore the snapshot that an earlier version left.
-        let startsWithAOF = !hasFile("dump.rdb") || hasFile("appendonlydir") || hasFile("appendonly.aof")
+        // If an earlier version left only a snapshot, start without the append-only file (AOF) and enable it afterward.
+        // Redis would ignore the snapshot if the AOF were enabled but missing.
+        let startsWithAOF =
+            !redisDirectoryContains(fileNamed: "dump.rdb") || redisDirectoryContains(fileNamed: "appendonlydir")
+            || redisDirectoryContains(fileNamed: "appendonly.aof")
         let process = try launchDetached(
-            executable,
-            [
+            executable: executable,
+            arguments: [
                 "--port", String(port), "--bind", "127.0.0.1", "--dir", home.redisDirectory, "--daemonize", "no",
                 "--pidfile", home.redisDirectory + "/pid", "--appendonly", startsWithAOF ? "yes" : "no",
-                // The append-only file has all data, and snapshots would cost as much time as writing the results.
+                // Disable snapshots. The append-only file already has all data, and snapshots would cost as much time
+                // as writing the results.
                 "--save", "",
             ] + (password == nil ? [] : ["--include", home.redisPasswordFile]),
-            environment: ProcessInfo.processInfo.environment, log: log)
+            environment: ProcessInfo.processInfo.environment, logPath: log)
         let isResponding = try await pollUntil(within: .seconds(15), every: .milliseconds(20)) {
             guard process.isAlive else { return true }
             return isListening(process, on: port, password: password)
@@ -82,30 +86,30 @@ struct LocalRedis {
             throw CommandFailure(
                 "Redis failed to start on port \(port); its log ends with:\n" + logExcerpt(of: log, lineCount: 10))
         }
-        if !startsWithAOF { _ = sendRedisCommand(port, "CONFIG SET appendonly yes") }
+        if !startsWithAOF { _ = sendRedisCommand(port: port, "CONFIG SET appendonly yes") }
         return process
     }
 
-    private func hasFile(_ name: String) -> Bool {
+    private func redisDirectoryContains(fileNamed name: String) -> Bool {
         FileManager.default.fileExists(atPath: home.redisDirectory + "/" + name)
     }
 
     /// Returns whether the Redis on `port` is the given process, and not another one that bound the port first.
     private func isListening(_ process: ProcessIdentity, on port: UInt16, password: String?) -> Bool {
-        sendRedisCommand(port, (password.map { "AUTH \($0)\r\n" } ?? "") + "INFO server")?.contains(
+        sendRedisCommand(port: port, (password.map { "AUTH \($0)\r\n" } ?? "") + "INFO server")?.contains(
             "process_id:\(process.pid)\r\n") == true
     }
 }
 
 /// Sends one command to a local Redis, and returns as much of the reply as arrives in one read. Returns nil if there is
 /// no reply.
-func sendRedisCommand(_ port: UInt16, _ command: String) -> String? {
+func sendRedisCommand(port: UInt16, _ command: String) -> String? {
     let descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
     guard descriptor >= 0 else { return nil }
     defer { close(descriptor) }
     var timeout = timeval(tv_sec: 1, tv_usec: 0)
     setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))
-    var address = Ports.loopbackAddress(port)
+    var address = Ports.loopbackAddress(port: port)
     let connected = withUnsafePointer(to: &address) { pointer in
         pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
             connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0
@@ -119,7 +123,7 @@ func sendRedisCommand(_ port: UInt16, _ command: String) -> String? {
     return count > 0 ? String(decoding: response[..<count], as: UTF8.self) : nil
 }
 
-/// Searches `PATH` for an executable, and returns its full path.
+/// Returns the full path of an executable in `PATH`, or nil if there is none with this name.
 func findExecutable(_ name: String) -> String? {
     let directories = ProcessInfo.processInfo.environment["PATH"] ?? "/usr/local/bin:/usr/bin:/bin"
     return directories.split(separator: ":").map { "\($0)/\(name)" }
@@ -128,7 +132,7 @@ func findExecutable(_ name: String) -> String? {
 
 /// Returns the last lines of a log file, indented for use in an error message.
 func logExcerpt(of path: String, lineCount count: Int) -> String {
-    // Dropped: the returned text reports that the file is unreadable.
+    // Dropped: the read error, because the returned text states that the file is unreadable.
     guard let text = try? String(contentsOfFile: path, encoding: .utf8), !text.isEmpty else {
         return "  (\(path) is empty or unreadable)"
     }

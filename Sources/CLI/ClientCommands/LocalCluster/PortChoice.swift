@@ -27,23 +27,24 @@ enum PortChoice: Equatable, Sendable {
         }
     }
 
-    /// Returns the HTTP port for a node, avoiding the ports in `taken`.
-    func httpPort(index: Int, taken: Set<UInt16>) throws -> UInt16 {
+    /// Returns the HTTP port for a node. Throws if no suitable port is both free and outside `takenPorts`.
+    func httpPort(nodeNumber: Int, takenPorts: Set<UInt16>) throws -> UInt16 {
         switch self {
         case .automatic:
-            guard let port = Ports.firstFree(from: 8000, except: taken) else {
+            guard let port = Ports.firstFreePort(from: 8000, except: takenPorts) else {
                 throw CommandFailure("no free HTTP port at or above 8000")
             }
             return port
         case .fixed(let start):
-            guard let port = UInt16(exactly: Int(start) + index - 1) else {
+            guard let port = UInt16(exactly: Int(start) + nodeNumber - 1) else {
                 throw CommandFailure(
-                    "port \(Int(start) + index - 1) for node-\(index) is out of range; choose a lower --ports value")
+                    "port \(Int(start) + nodeNumber - 1) for node-\(nodeNumber) is out of range; choose a lower --ports value"
+                )
             }
-            try requireFreePort(port, for: "node-\(index)")
-            guard !taken.contains(port) else {
+            try requireFreePort(port, forNodeNamed: "node-\(nodeNumber)")
+            guard !takenPorts.contains(port) else {
                 throw CommandFailure(
-                    "port \(port) for node-\(index) is assigned to another node of this cluster; use `apus up --ports auto`"
+                    "port \(port) for node-\(nodeNumber) is assigned to another node of this cluster; use `apus up --ports auto`"
                 )
             }
             return port
@@ -52,9 +53,9 @@ enum PortChoice: Equatable, Sendable {
 }
 
 /// Throws if the port is in use. The error names the process that uses the port, if it can be found.
-func requireFreePort(_ port: UInt16, for node: String) throws {
+func requireFreePort(_ port: UInt16, forNodeNamed node: String) throws {
     if Ports.isFree(port) { return }
-    let holder = Ports.listeningProcess(of: port) ?? "another process"
+    let holder = Ports.describeProcess(listeningOn: port) ?? "another process"
     throw CommandFailure(
         "port \(port) for \(node) is in use by \(holder); stop that process, or use free ports with "
             + "`apus up --ports auto`")

@@ -4,16 +4,17 @@ import Foundation
 enum Ports {
     /// Returns whether a TCP listener, and optionally a UDP socket, can bind the port on 127.0.0.1. Connections in
     /// TIME_WAIT do not count.
-    static func isFree(_ port: UInt16, udp: Bool = false) -> Bool {
-        canBind(port, SOCK_STREAM) && (!udp || canBind(port, SOCK_DGRAM))
+    static func isFree(_ port: UInt16, includingUDP: Bool = false) -> Bool {
+        canBind(port, socketType: SOCK_STREAM) && (!includingUDP || canBind(port, socketType: SOCK_DGRAM))
     }
 
     /// Returns the first free port from `start` up that is not in `taken`, or nil if there is none.
-    static func firstFree(from start: UInt16, udp: Bool = false, except taken: Set<UInt16> = []) -> UInt16? {
-        (start...UInt16.max).first { !taken.contains($0) && isFree($0, udp: udp) }
+    static func firstFreePort(from start: UInt16, includingUDP: Bool = false, except taken: Set<UInt16> = []) -> UInt16?
+    {
+        (start...UInt16.max).first { !taken.contains($0) && isFree($0, includingUDP: includingUDP) }
     }
 
-    private static func canBind(_ port: UInt16, _ kind: __socket_type) -> Bool {
+    private static func canBind(_ port: UInt16, socketType kind: __socket_type) -> Bool {
         let descriptor = socket(AF_INET, Int32(kind.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
         guard descriptor >= 0 else { return false }
         defer { close(descriptor) }
@@ -21,7 +22,7 @@ enum Ports {
             var yes: Int32 = 1
             setsockopt(descriptor, SOL_SOCKET, SO_REUSEADDR, &yes, socklen_t(MemoryLayout<Int32>.size))
         }
-        var address = loopbackAddress(port)
+        var address = loopbackAddress(port: port)
         return withUnsafePointer(to: &address) { pointer in
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
                 guard bind(descriptor, address, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0 else { return false }
@@ -31,7 +32,7 @@ enum Ports {
         }
     }
 
-    static func loopbackAddress(_ port: UInt16) -> sockaddr_in {
+    static func loopbackAddress(port: UInt16) -> sockaddr_in {
         var address = sockaddr_in()
         address.sin_family = sa_family_t(AF_INET)
         address.sin_port = port.bigEndian
@@ -41,17 +42,17 @@ enum Ports {
 
     /// Describes the process that listens on a TCP port, such as `redis-server (PID 812)`. Returns nil if this user
     /// cannot see the process.
-    static func listeningProcess(of port: UInt16) -> String? {
-        let inodes = ["/proc/net/tcp", "/proc/net/tcp6"].flatMap { listenerInodes(in: $0, port: port) }
+    static func describeProcess(listeningOn port: UInt16) -> String? {
+        let inodes = ["/proc/net/tcp", "/proc/net/tcp6"].flatMap { listeningSocketInodes(inProcFile: $0, port: port) }
         guard !inodes.isEmpty else { return nil }
         let links = Set(inodes.map { "socket:[\($0)]" })
         for pid in directoryEntries("/proc").compactMap({ Int32($0) }).sorted() {
             for descriptor in directoryEntries("/proc/\(pid)/fd") {
                 // The process may exit or close the descriptor during the scan.
-                // Dropped: a closed descriptor is skipped.
+                // Dropped: the error from reading the link, because a closed descriptor cannot be the listening socket.
                 let link = try? FileManager.default.destinationOfSymbolicLink(atPath: "/proc/\(pid)/fd/\(descriptor)")
                 guard let link, links.contains(link) else { continue }
-                // Dropped: the process has exited, so its name is unknown.
+                // Dropped: the error from reading the name of a process that has just exited; a generic name is shown.
                 let program = try? String(contentsOfFile: "/proc/\(pid)/comm", encoding: .utf8)
                 return "\(program?.trimmed ?? "a process") (PID \(pid))"
             }
@@ -59,12 +60,13 @@ enum Ports {
         return nil
     }
 
-    /// Returns the inodes of the sockets that listen on `port`. The table's columns start with the entry number, local
-    /// address, remote address and state (0A means listening); the tenth is the inode.
-    private static func listenerInodes(in table: String, port: UInt16) -> [Substring] {
+    /// Returns the inodes of the sockets that listen on `port`, read from a socket table such as `/proc/net/tcp`. The
+    /// table's columns start with the entry number, local address, remote address and state (0A means listening). The
+    /// tenth column is the inode.
+    private static func listeningSocketInodes(inProcFile path: String, port: UInt16) -> [Substring] {
         // The kernel returns a long table in several reads, and `String(contentsOfFile:)` would get only the first.
-        // Dropped: the IPv6 table does not exist if IPv6 is disabled.
-        guard let bytes = try? FileHandle(forReadingAtPath: table)?.readToEnd() else { return [] }
+        // Dropped: the read error, because the IPv6 table does not exist if IPv6 is disabled.
+        guard let bytes = try? FileHandle(forReadingAtPath: path)?.readToEnd() else { return [] }
         return String(decoding: bytes, as: UTF8.self).split(separator: "\n").dropFirst().compactMap { line in
             let columns = line.split(separator: " ")
             guard columns.count > 9, columns[3] == "0A", let colon = columns[1].lastIndex(of: ":"),
@@ -75,7 +77,7 @@ enum Ports {
     }
 
     private static func directoryEntries(_ directory: String) -> [String] {
-        // Dropped: the directories of other users' processes are unreadable, so their sockets stay unknown.
+        // Dropped: the error for another user's unreadable /proc directory, whose process is then left unnamed.
         (try? FileManager.default.contentsOfDirectory(atPath: directory)) ?? []
     }
 }

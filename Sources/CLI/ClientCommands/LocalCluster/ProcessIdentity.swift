@@ -17,14 +17,15 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
 
     /// Identifies the process that currently has this PID. Returns nil if there is none.
     init?(pid: Int32) {
-        guard let status = Self.readStatus(of: pid), let boot = Self.currentBootID else { return nil }
+        guard let status = Self.readProcStat(of: pid), let boot = Self.currentBootID else { return nil }
         self.pid = pid
         startTicks = status.startTicks
         self.boot = boot
     }
 
     var state: State {
-        guard boot == Self.currentBootID, let status = Self.readStatus(of: pid), status.startTicks == startTicks else {
+        guard boot == Self.currentBootID, let status = Self.readProcStat(of: pid), status.startTicks == startTicks
+        else {
             return .exited
         }
         switch status.letter {
@@ -45,20 +46,20 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
     /// Waits for the process to exit. Returns false on timeout.
     func waitForExit(within timeout: Duration) async throws -> Bool {
         try await pollUntil(within: timeout, every: .milliseconds(20)) {
-            reap()
+            reapIfExited()
             return state == .exited
         }
     }
 
     /// Collects the exit status if the process is a child of this one, so that no zombie remains.
-    private func reap() {
+    private func reapIfExited() {
         var status: Int32 = 0
         _ = waitpid(pid, &status, WNOHANG)
     }
 
     private static var currentBootID: String? { readFile(at: "/proc/sys/kernel/random/boot_id")?.trimmed }
 
-    private static func readStatus(of pid: Int32) -> (letter: Character, startTicks: UInt64)? {
+    private static func readProcStat(of pid: Int32) -> (letter: Character, startTicks: UInt64)? {
         // The program name is in parentheses and may contain any character, so parse from the last parenthesis.
         guard let text = readFile(at: "/proc/\(pid)/stat"), let parenthesis = text.lastIndex(of: ")") else {
             return nil
@@ -69,7 +70,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
     }
 
     private static func readFile(at path: String) -> String? {
-        try? String(contentsOfFile: path, encoding: .utf8)  // Dropped: the process has exited.
+        try? String(contentsOfFile: path, encoding: .utf8)  // Dropped: the read error means the process is gone.
     }
 }
 

@@ -31,13 +31,14 @@ struct JSONLogLine {
         for key in Self.commonKeys { if let value = values.removeValue(forKey: key) { members.append((key, value)) } }
         members += values.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
         var json = JSONWriter()
-        json.writeObject(members.map { (key: Self.truncated($0.0), value: Self.truncated($0.1)) })
+        json.writeObject(
+            members.map { (key: Self.truncatedToValueLimit($0.0), value: Self.truncatedToValueLimit($0.1)) })
         text = escapeControlCharacters(json: String(decoding: json.bytes, as: UTF8.self)) + "\n"
     }
 
     /// Truncates text with an ellipsis so that its JSON encoding fits in `maxValueBytes`.
-    static func truncated(_ text: String) -> String {
-        // No byte expands to more than six bytes when escaped.
+    static func truncatedToValueLimit(_ text: String) -> String {
+        // Short text always fits, because JSON escaping expands a byte to at most six bytes.
         if text.utf8.count <= maxValueBytes / 6 { return text }
         var bytes = 0
         /// The last position that leaves space for the ellipsis.

@@ -27,7 +27,7 @@ struct LogLine {
     /// Parses a line of a JSON log. Returns nil if the line is not a JSON log event.
     init?(_ bytes: some Collection<UInt8>) {
         guard bytes.first == UInt8(ascii: "{"),
-            // Dropped: most log lines are not JSON.
+            // Dropped: the decoding error, because a line that is not JSON is printed unchanged.
             var fields = try? JSONDecoder().decode([String: JSONValue].self, from: Data(bytes)),
             case .string(let timeText)? = fields.removeValue(forKey: "time"), let time = Timestamp(rfc3339: timeText),
             case .string(let level)? = fields.removeValue(forKey: "level"),
@@ -44,17 +44,19 @@ struct LogLine {
             })
     }
 
-    /// Formats the event as one line, unless the message or a value has several. Control characters are escaped.
+    /// Formats the event as text with control characters escaped. The result is one line, unless the message or a value
+    /// contains line breaks.
     func formattedText(terminal: Terminal) -> String {
         let name = level.padding(toLength: 8, withPad: " ", startingAt: 0)
         let fields = extraFields.map { " " + terminal.colorize("\($0.key)=", .gray) + Self.quotedIfNeeded($0.value) }
             .joined()
         let source = node.isEmpty ? "" : node + ": "
         let line = "\(LocalTime.format(time)) \(terminal.colorize(name, color)) \(source)\(message)"
-        return renderForTerminal(line + (fields.isEmpty ? "" : " " + fields), lineEnd: "\n    ")
+        return renderForTerminal(line + (fields.isEmpty ? "" : " " + fields), newlineReplacement: "\n    ")
     }
 
-    /// Quotes a value with spaces, so that it does not run into the next key. Lists and multi-line text are clear without.
+    /// Quotes a value that contains spaces, so that it does not run into the next key. Lists and multi-line text are
+    /// left unquoted, because their end is already clear.
     private static func quotedIfNeeded(_ value: String) -> String {
         guard value.contains(" "), !value.contains("\n"), !value.hasPrefix("[") else { return value }
         return "\"" + value.replacing("\"", with: "\\\"") + "\""

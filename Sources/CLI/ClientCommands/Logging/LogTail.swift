@@ -13,13 +13,13 @@ struct LogTail {
         self.path = path
         file = -1
         position = 0
-        try reopen()
-        position = Self.startOffset(ofLast: lines, in: file)
+        try reopenFromStart()
+        position = Self.startOffset(ofLastLines: lines, inDescriptor: file)
     }
 
     private static let blockBytes = 1 << 16
 
-    private mutating func reopen() throws {
+    private mutating func reopenFromStart() throws {
         if file >= 0 { close(file) }
         file = Foundation.open(path, O_RDONLY | O_CLOEXEC)
         guard file >= 0 else { throw CommandFailure("cannot read \(path): \(String(cString: strerror(errno)))") }
@@ -27,13 +27,13 @@ struct LogTail {
     }
 
     /// Returns the offset at which the last `lines` lines start. Scans backward, because the file may be large.
-    private static func startOffset(ofLast lines: Int, in file: Int32) -> Int {
+    private static func startOffset(ofLastLines lines: Int, inDescriptor file: Int32) -> Int {
         let size = lseek(file, 0, SEEK_END)
         var end = size
         var remainingLines = lines
         while end > 0 {
             let begin = max(0, end - blockBytes)
-            let bytes = read(file, at: begin, upTo: end - begin)
+            let bytes = readBytes(fromFileDescriptor: file, atOffset: begin, maxCount: end - begin)
             for index in bytes.indices.reversed() where bytes[index] == UInt8(ascii: "\n") {
                 // The final newline does not start another line.
                 if begin + index == size - 1 { continue }
@@ -45,7 +45,9 @@ struct LogTail {
         return lines == 0 ? size : 0
     }
 
-    private static func read(_ file: Int32, at position: Int, upTo count: Int) -> [UInt8] {
+    private static func readBytes(fromFileDescriptor file: Int32, atOffset position: Int, maxCount count: Int)
+        -> [UInt8]
+    {
         [UInt8](unsafeUninitializedCapacity: count) { buffer, filled in
             filled = max(0, pread(file, buffer.baseAddress, count, position))
         }
@@ -56,7 +58,7 @@ struct LogTail {
     mutating func readNewLines() -> [ArraySlice<UInt8>] {
         var lines: [ArraySlice<UInt8>] = []
         while lines.isEmpty {
-            let bytes = Self.read(file, at: position, upTo: Self.blockBytes)
+            let bytes = Self.readBytes(fromFileDescriptor: file, atOffset: position, maxCount: Self.blockBytes)
             if bytes.isEmpty { return [] }
             position += bytes.count
             partialLine += bytes
@@ -83,7 +85,7 @@ struct LogTail {
         guard stat(path, &fileAtPath) == 0, fstat(file, &openFile) == 0 else { return }
         if fileAtPath.st_ino != openFile.st_ino || fileAtPath.st_dev != openFile.st_dev || fileAtPath.st_size < position
         {
-            try reopen()
+            try reopenFromStart()
         }
     }
 }

@@ -13,7 +13,7 @@ package final class StandardError: Sendable {
     package static func write(_ line: String) { shared.write(line) }
 
     private struct State {
-        var queue: [UInt8] = []  // Bound: `capacity` bytes.
+        var queue: [UInt8] = []  // Bound: at most `capacity` bytes.
         /// Lines dropped since the last warning about dropped lines.
         var dropped = 0
         var isDraining = false
@@ -57,31 +57,31 @@ package final class StandardError: Sendable {
     /// if another process fills the pipe after the poll.
     private func writeWithoutBlocking(_ bytes: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
         var rest = bytes
-        while !rest.isEmpty, isWritable(within: 0) {
-            guard let count = writeSome(rest.prefix(Int(PIPE_BUF))) else { return [] }
+        while !rest.isEmpty, waitUntilWritable(timeoutMilliseconds: 0) {
+            guard let count = writeOnce(rest.prefix(Int(PIPE_BUF))) else { return [] }
             rest = rest.dropFirst(count)
         }
         return rest
     }
 
-    /// Waits until the descriptor is writable. A timeout of -1 waits forever.
-    private func isWritable(within timeoutMilliseconds: Int32) -> Bool {
+    /// Waits until the descriptor is writable, and returns false on timeout. A timeout of -1 waits forever.
+    private func waitUntilWritable(timeoutMilliseconds: Int32) -> Bool {
         var poll = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
         // An error or a closed reader also counts as writable, because the write then fails without blocking.
         return Glibc.poll(&poll, 1, timeoutMilliseconds) > 0
     }
 
     /// Performs one write, and returns the number of bytes written. Returns nil if the reader has gone.
-    private func writeSome(_ bytes: ArraySlice<UInt8>) -> Int? {
+    private func writeOnce(_ bytes: ArraySlice<UInt8>) -> Int? {
         let count = bytes.withUnsafeBytes { Glibc.write(descriptor, $0.baseAddress, $0.count) }
         return count > 0 ? count : count < 0 && (errno == EINTR || errno == EAGAIN) ? 0 : nil
     }
 
     private func startDrainThread() {
         let thread = Thread { [self] in
-            while let part = nextChunk() {
-                _ = isWritable(within: -1)
-                let count = writeSome(part[...])
+            while let part = nextQueuedChunk() {
+                _ = waitUntilWritable(timeoutMilliseconds: -1)
+                let count = writeOnce(part[...])
                 state.withLock { $0.queue.removeFirst(min(count ?? $0.queue.count, $0.queue.count)) }
             }
         }
@@ -89,7 +89,7 @@ package final class StandardError: Sendable {
     }
 
     /// Returns the next bytes to write, or nil if the queue is empty.
-    private func nextChunk() -> [UInt8]? {
+    private func nextQueuedChunk() -> [UInt8]? {
         state.withLock { state in
             if state.queue.isEmpty, state.dropped > 0 {
                 state.queue = Array(

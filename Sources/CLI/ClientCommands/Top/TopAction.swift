@@ -26,17 +26,17 @@ extension TopAction {
         do {
             switch self {
             case .pauseQueue(let name):
-                try await updateQueue(name, isPaused: true, client)
+                try await setQueue(name, isPaused: true, using: client)
                 return "Queue \(name) paused. Running tasks continue."
             case .resumeQueue(let name):
-                try await updateQueue(name, isPaused: false, client)
+                try await setQueue(name, isPaused: false, using: client)
                 return "Queue \(name) resumed."
             case .retry(let ids):
-                return await applyToEachTask(ids, "Retried") {
+                return await applyToEachTaskAndSummarize(ids, summaryPrefix: "Retried") {
                     _ = try await client.send(.post, "/api/tasks/\($0)/retry")
                 }
             case .cancel(let ids):
-                return await applyToEachTask(ids, "Cancellation requested for") {
+                return await applyToEachTaskAndSummarize(ids, summaryPrefix: "Cancellation requested for") {
                     _ = try await client.send(.delete, "/api/tasks/\($0)")
                 }
             }
@@ -45,12 +45,14 @@ extension TopAction {
         }
     }
 
-    private func updateQueue(_ queue: String, isPaused: Bool, _ client: WatchClient) async throws {
-        let path = "/api/queues/\(try escapedPathSegment(queue, "queue"))"
+    private func setQueue(_ queue: String, isPaused: Bool, using client: WatchClient) async throws {
+        let path = "/api/queues/\(try escapedPathSegment(queue, objectKind: "queue"))"
         _ = try await client.send(.patch, path, body: Array(#"{"paused": \#(isPaused)}"#.utf8))
     }
 
-    private func applyToEachTask(_ ids: [String], _ outcome: String, _ body: (String) async throws -> Void) async
+    private func applyToEachTaskAndSummarize(
+        _ ids: [String], summaryPrefix outcome: String, _ body: (String) async throws -> Void
+    ) async
         -> String
     {
         var succeeded = 0

@@ -26,7 +26,7 @@ struct TopDocument: Encodable {
         let table = TopTable(history, by: grouping)
         let cells = Dictionary(table.rows.map { ($0.name, $0.cells) }) { first, _ in first }
         by = grouping.rawValue
-        rows = table.sortedRowNames(by: table.defaultSortColumn, isReversed: false).map { name in
+        rows = table.sortedRowNames(byColumn: table.defaultSortColumn, isReversed: false).map { name in
             var row: [String: Value] = ["name": .text(name)]
             for (column, cell) in zip(table.columns, cells[name] ?? []) {
                 if let key = column.key { row[key] = Value(cell.sortValue) }
@@ -35,7 +35,8 @@ struct TopDocument: Encodable {
         }
     }
 
-    /// Returns the values that the table shows as text or merges into another column.
+    /// Returns the extra JSON fields of a row: values that the table shows only as text, or combined with another value
+    /// in one column.
     private static func detailFields(ofRow name: String, by grouping: TopGrouping, in sample: TopSample?) -> [String:
         Value]
     {

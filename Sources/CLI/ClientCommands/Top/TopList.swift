@@ -33,39 +33,40 @@ struct TopList: Equatable {
         if let selected, !names.contains(selected) { self.selected = nil }
     }
 
-    /// Moves the selection by `steps` rows.
-    ///
-    /// - Parameter height: The number of visible rows.
-    mutating func moveSelection(by steps: Int, height: Int) {
+    /// Moves the selection down by `rowOffset` rows, or up if the offset is negative, and scrolls to keep it visible.
+    mutating func moveSelection(by rowOffset: Int, visibleRowCount: Int) {
         guard !order.isEmpty else { return }
         // Without a selection, moving down starts at the top visible row and moving up starts at the bottom one.
         let start =
-            selected.flatMap(order.firstIndex) ?? (steps > 0 ? firstVisibleIndex - 1 : firstVisibleIndex + height)
-        let target = start + steps
+            selected.flatMap(order.firstIndex)
+            ?? (rowOffset > 0 ? firstVisibleIndex - 1 : firstVisibleIndex + visibleRowCount)
+        let target = start + rowOffset
         selected = order[min(max(0, target), order.count - 1)]
-        scrollToSelection(height: height)
+        scrollToSelection(visibleRowCount: visibleRowCount)
     }
 
     mutating func deselect() { selected = nil }
 
-    mutating func toggleMark(height: Int) {
+    mutating func toggleMarkOnSelectedRow(visibleRowCount: Int) {
         guard let selected else { return }
         if marked.remove(selected) == nil { marked.insert(selected) }
-        moveSelection(by: 1, height: height)
+        moveSelection(by: 1, visibleRowCount: visibleRowCount)
     }
 
     mutating func clearMarks() { marked = [] }
 
     /// Scrolls until the selected row is visible.
-    mutating func scrollToSelection(height: Int) {
-        let height = max(1, height)
+    mutating func scrollToSelection(visibleRowCount: Int) {
+        let height = max(1, visibleRowCount)
         firstVisibleIndex = min(firstVisibleIndex, max(0, order.count - height))
         guard let selectedIndex = selected.flatMap(order.firstIndex) else { return }
         if selectedIndex < firstVisibleIndex { firstVisibleIndex = selectedIndex }
         if selectedIndex >= firstVisibleIndex + height { firstVisibleIndex = selectedIndex - height + 1 }
     }
 
-    func visibleRows(height: Int) -> ArraySlice<String> { order.dropFirst(firstVisibleIndex).prefix(max(0, height)) }
+    func visibleRowNames(maxCount: Int) -> ArraySlice<String> {
+        order.dropFirst(firstVisibleIndex).prefix(max(0, maxCount))
+    }
 
     /// The rows that an action applies to: the marked rows, or else the selected row.
     var actionTargets: [String] { marked.isEmpty ? selected.map { [$0] } ?? [] : order.filter(marked.contains) }

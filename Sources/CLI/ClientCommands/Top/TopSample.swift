@@ -11,19 +11,19 @@ struct TopSample: Sendable {
     var types: [TaskTypeStatsDocument.Entry]
 
     /// Fetches all parts of a sample concurrently.
-    static func fetch(_ client: WatchClient, at time: Double) async throws -> TopSample {
-        async let queues = client.get("/api/queues", as: QueuesDocument.self)
-        async let workers = client.get("/api/workers", as: WorkersDocument.self)
-        async let types = client.get("/api/task-types", as: TaskTypeStatsDocument.self)
-        let cluster = try await client.get("/api/cluster", as: ClusterDocument.self)
-        await client.updateNodes(from: cluster.members)
+    static func fetch(using client: WatchClient, atSeconds time: Double) async throws -> TopSample {
+        async let queues = client.fetchDocument(at: "/api/queues", as: QueuesDocument.self)
+        async let workers = client.fetchDocument(at: "/api/workers", as: WorkersDocument.self)
+        async let types = client.fetchDocument(at: "/api/task-types", as: TaskTypeStatsDocument.self)
+        let cluster = try await client.fetchDocument(at: "/api/cluster", as: ClusterDocument.self)
+        await client.updateNodeURLs(from: cluster.members)
         return TopSample(
             at: time, cluster: cluster, queues: try await queues.queues, workers: try await workers,
             types: try await types.types)
     }
 
     /// Returns the number of running attempts of a task type.
-    func runningAttempts(of type: TaskTypeStatsDocument.Entry) -> Int {
+    func runningAttemptCount(of type: TaskTypeStatsDocument.Entry) -> Int {
         type.running ?? workers.nodes.reduce(0) { $0 + $1.slots.count { $0.taskType == type.name } }
     }
 }
@@ -44,7 +44,7 @@ struct TopHistory: Sendable {
 
     /// Returns the growth per second of one of a node's counters, or nil if it is not known yet. Counters reset when
     /// the node restarts.
-    func ratePerSecond(ofNode node: String, _ count: (MemberDocument) -> UInt64?) -> Double? {
+    func ratePerSecond(ofNode node: String, counter count: (MemberDocument) -> UInt64?) -> Double? {
         guard let last, let member = last.cluster.members.first(where: { $0.name == node }), let now = count(member)
         else {
             return nil
@@ -58,15 +58,16 @@ struct TopHistory: Sendable {
         return nil
     }
 
-    /// The number of tasks that complete or fail per second in the whole cluster.
+    /// The number of tasks that complete or fail per second in the whole cluster. Nil until two samples can be
+    /// compared.
     var completionRate: Double? {
         let rates = (last?.cluster.members ?? []).compactMap { member in
-            ratePerSecond(ofNode: member.name) { finishedCount($0.completed, $0.failed) }
+            ratePerSecond(ofNode: member.name) { finishedCount(completed: $0.completed, failed: $0.failed) }
         }
         return rates.isEmpty ? nil : rates.reduce(0, +)
     }
 
-    private func finishedCount(_ completed: UInt64?, _ failed: UInt64?) -> UInt64? {
+    private func finishedCount(completed: UInt64?, failed: UInt64?) -> UInt64? {
         completed.map { $0 &+ (failed ?? 0) }
     }
 
@@ -78,7 +79,7 @@ struct TopHistory: Sendable {
         guard let last else { return [:] }
         var seen: [String: Int] = [:]
         for sample in samples {
-            for type in sample.types { seen[type.name, default: 0] += sample.runningAttempts(of: type) }
+            for type in sample.types { seen[type.name, default: 0] += sample.runningAttemptCount(of: type) }
         }
         return last.types.reduce(into: [:]) { busySlotsByType, type in
             let ended = type.recent.map { ($0.completionRate + $0.failureRate) * ($0.run.mean ?? 0) }

@@ -9,7 +9,7 @@ struct TopData {
     var tasks: [TopTask]?
     /// The lines of the task details page. Nil while they are loading.
     var details: [String]?
-    /// The error from the last refresh, if it failed.
+    /// The error message from the last refresh. Nil if that refresh succeeded.
     var problem: String?
     /// The current time in seconds, on the same clock as the samples.
     var now = 0.0
@@ -17,7 +17,7 @@ struct TopData {
     var date = 0.0
 }
 
-/// Renders `top` as exactly as many lines as the screen has.
+/// Renders one full screen of `apus top`, with exactly one line per terminal row.
 struct TopScreen {
     let data: TopData
     let terminal: Terminal
@@ -30,21 +30,24 @@ struct TopScreen {
     /// The width of the mark and the selection pointer before each row.
     private static let gutterWidth = 2
 
-    mutating func renderLines(_ state: inout TopState) -> [String] {
-        var lines = headerLines(state)
-        let bottom = footerLine(state)
+    mutating func renderLines(updating state: inout TopState) -> [String] {
+        var lines = headerLines(for: state)
+        let bottom = footerLine(for: state)
         switch state.layer.page {
         case .table(let grouping):
             state.pausedQueues = Set((data.history.last?.queues ?? []).filter(\.settings.isPaused).map(\.name))
-            lines += tableLines(TopTable(data.history, by: grouping), &state, availableLines: height - lines.count - 1)
+            lines += tableLines(
+                TopTable(data.history, by: grouping), updating: &state, availableLines: height - lines.count - 1)
         case .tasks(let scope):
             let table = TopTable(data.tasks ?? [], of: scope, now: data.date)
-            lines += self.tableLines(table, &state, availableLines: height - lines.count - 1)
+            lines += self.tableLines(table, updating: &state, availableLines: height - lines.count - 1)
         case .task:
-            lines += scrolledLines(data.details ?? ["Loading..."], &state, availableLines: height - lines.count - 1)
+            lines += visibleTextLines(
+                of: data.details ?? ["Loading..."], updating: &state, availableLines: height - lines.count - 1)
         case .help:
-            lines += scrolledLines(
-                Self.helpLines(mayWrite: state.allowsWrites), &state, availableLines: height - lines.count - 1)
+            lines += visibleTextLines(
+                of: Self.helpLines(allowsWrites: state.allowsWrites), updating: &state,
+                availableLines: height - lines.count - 1)
         }
         lines = Array(lines.prefix(height - 1))
         lines += Array(repeating: "", count: height - 1 - lines.count)
@@ -56,11 +59,11 @@ struct TopScreen {
     private var dataAgeSeconds: Double? { data.history.last.map { data.now - $0.at } }
 
     /// Returns the cluster summary, the node line, the tab line and a blank line.
-    private func headerLines(_ state: TopState) -> [String] {
-        [summaryLine(state), nodeLine(), tabLine(state), ""]
+    private func headerLines(for state: TopState) -> [String] {
+        [clusterSummaryLine(for: state), nodeStatusLine(), tabBarLine(for: state), ""]
     }
 
-    private func summaryLine(_ state: TopState) -> String {
+    private func clusterSummaryLine(for state: TopState) -> String {
         guard let sample = data.history.last else { return data.problem ?? "Connecting to the cluster..." }
         let cluster = sample.cluster
         let alive = cluster.members.count { $0.state == "alive" }
@@ -69,10 +72,10 @@ struct TopScreen {
             terminal.colorize(cluster.name, .bold),
             terminal.colorize(cluster.status, cluster.isHealthy ? .green : .yellow),
         ]
-        // These labels come before the numbers that they qualify.
+        // Put the "frozen" and "updated ... ago" labels first, so that the user sees them before the outdated numbers.
         if state.isPaused { parts.append(terminal.colorize("frozen", .yellow)) }
         if let dataAgeSeconds, dataAgeSeconds > 2, !state.isPaused {
-            parts.append(terminal.colorize("updated \(formatShortDuration(dataAgeSeconds)) ago", .red))
+            parts.append(terminal.colorize("updated \(formatShortDuration(seconds: dataAgeSeconds)) ago", .red))
         }
         parts += ["\(alive)/\(total) nodes", "\(sample.workers.busy)/\(sample.workers.slots) slots"]
         if let rate = data.history.completionRate {
@@ -80,14 +83,14 @@ struct TopScreen {
         }
         if let wait = LongestWait(sample.queues) {
             parts.append(
-                "max wait \(formatShortDuration(wait.seconds)) (\(wait.isPaused ? "paused" : truncateText(wait.queue, to: 24)))"
+                "max wait \(formatShortDuration(seconds: wait.seconds)) (\(wait.isPaused ? "paused" : truncateText(wait.queue, to: 24)))"
             )
         }
         return parts.joined(separator: "  ")
     }
 
     /// Lists as many nodes as fit on one line, starting with those that are not alive.
-    private func nodeLine() -> String {
+    private func nodeStatusLine() -> String {
         let members = (data.history.last?.cluster.members ?? []).filter { $0.state != "left" }
         let sorted = members.filter { $0.state != "alive" } + members.filter { $0.state == "alive" }
         var text = ""
@@ -98,11 +101,11 @@ struct TopScreen {
                 if label != "alive" { next += " " + terminal.colorize(label, color) }
                 let count = "\(member.busy.map(String.init) ?? "?")/\(member.slots)"
                 let shapes = member.slots <= 8 ? member.busy : nil
-                let slots = shapes.map { TopTable.renderSlots($0, of: member.slots, width: 8) } ?? count
+                let slots = shapes.map { TopTable.renderSlots(busy: $0, outOf: member.slots, width: 8) } ?? count
                 next += " " + terminal.colorize(slots, .cyan)
             } else {
                 let seconds = data.date - Double(member.since.milliseconds) / 1000
-                next += " " + terminal.colorize("\(label) \(ApusClientCommands.formatAge(seconds))", color)
+                next += " " + terminal.colorize("\(label) \(ApusClientCommands.formatAge(seconds: seconds))", color)
             }
             let rest = sorted.count - position
             if ScreenText.displayWidth(of: text) + ScreenText.displayWidth(of: next) + 14 > width, rest > 1 {
@@ -113,7 +116,7 @@ struct TopScreen {
         return text
     }
 
-    private func tabLine(_ state: TopState) -> String {
+    private func tabBarLine(for state: TopState) -> String {
         let failed = data.history.last?.cluster.deadLetters.count ?? 0
         let tabs: [(String, TopState.Page)] = [
             ("1:types", .table(.type)), ("2:queues", .table(.queue)), ("3:nodes", .table(.node)),
@@ -127,7 +130,7 @@ struct TopScreen {
         }.joined(separator: " ")
         for layer in state.layers.dropFirst() {
             switch layer.page {
-            case .tasks(let scope): text += " › " + escapeControlCharacters(scope.title, lineEnd: " ")
+            case .tasks(let scope): text += " › " + escapeControlCharacters(scope.title, newlineReplacement: " ")
             case .task: text += " › task"
             case .help: text += " › help"
             case .table: break
@@ -136,17 +139,17 @@ struct TopScreen {
         return text
     }
 
-    private func footerLine(_ state: TopState) -> String {
+    private func footerLine(for state: TopState) -> String {
         if let action = state.pendingAction {
             return terminal.colorize(
-                escapeControlCharacters(action.confirmationPrompt, lineEnd: " ") + " [y/N]", .yellow)
+                escapeControlCharacters(action.confirmationPrompt, newlineReplacement: " ") + " [y/N]", .yellow)
         }
         if state.isEditingFilter { return "/" + state.layer.filter + "▏  Enter apply  Esc clear" }
         if let message = state.message {
-            return terminal.colorize(escapeControlCharacters(message, lineEnd: " "), .yellow)
+            return terminal.colorize(escapeControlCharacters(message, newlineReplacement: " "), .yellow)
         }
         if let problem = data.problem, data.history.last != nil {
-            return terminal.colorize(escapeControlCharacters(problem, lineEnd: " "), .red)
+            return terminal.colorize(escapeControlCharacters(problem, newlineReplacement: " "), .red)
         }
         var hints: [String] = []
         if !state.layer.filter.isEmpty { hints.append("filter \"\(state.layer.filter)\" (Esc clears)") }
@@ -171,36 +174,39 @@ struct TopScreen {
     /// Renders the visible rows of a table.
     ///
     /// - Parameter availableLines: The height of the table, including its header line.
-    private func tableLines(_ table: TopTable, _ state: inout TopState, availableLines: Int) -> [String] {
+    private func tableLines(_ table: TopTable, updating state: inout TopState, availableLines: Int) -> [String] {
         var table = table
         let isEmpty = table.rows.isEmpty
         table.keepRows(containing: state.layer.filter)
         state.height = availableLines - 1
         (state.columnCount, state.defaultSortColumn) = (table.columns.count, table.defaultSortColumn)
         let sorting = state.sorting
-        let names = table.sortedRowNames(by: sorting.column, isReversed: sorting.isReversed)
+        let names = table.sortedRowNames(byColumn: sorting.column, isReversed: sorting.isReversed)
         let order = TopRowOrder(sorting: sorting, filter: state.layer.filter)
         state.layer.list.updateRows(names, at: data.now, forceReorder: order != state.layer.lastDrawnOrder)
         state.layer.lastDrawnOrder = order
-        state.layer.list.scrollToSelection(height: state.height)
+        state.layer.list.scrollToSelection(visibleRowCount: state.height)
         let list = state.layer.list
         let layout = table.layout(width: max(1, width - Self.gutterWidth))
         let rows = Dictionary(table.rows.map { ($0.name, $0) }) { first, _ in first }
         let isStale = dataAgeSeconds ?? 0 > Self.staleAfterSeconds && !state.isPaused
         let plain = Terminal(usesColor: false, isInteractive: terminal.isInteractive)
         var lines = [
-            "  " + table.headerLine(layout, sorted: sorting.column, isReversed: sorting.isReversed, terminal: terminal)
+            "  "
+                + table.headerLine(
+                    layout, sortColumn: sorting.column, isReversed: sorting.isReversed, terminal: terminal)
         ]
-        for name in list.visibleRows(height: state.height) {
+        for name in list.visibleRowNames(maxCount: state.height) {
             guard let row = rows[name] else { continue }
             let isSelected = name == list.selected
             let gutter = (list.marked.contains(name) ? "*" : " ") + (isSelected ? "›" : " ")
             if isSelected {
-                lines.append(terminal.colorize(gutter + table.rowLine(row, layout, terminal: plain), .reversed))
+                lines.append(
+                    terminal.colorize(gutter + table.renderRow(row, layout: layout, terminal: plain), .reversed))
             } else if isStale {
-                lines.append(terminal.colorize(gutter + table.rowLine(row, layout, terminal: plain), .gray))
+                lines.append(terminal.colorize(gutter + table.renderRow(row, layout: layout, terminal: plain), .gray))
             } else {
-                lines.append(gutter + table.rowLine(row, layout, terminal: terminal))
+                lines.append(gutter + table.renderRow(row, layout: layout, terminal: terminal))
             }
         }
         if table.rows.isEmpty, data.history.last != nil {
@@ -219,14 +225,14 @@ struct TopScreen {
         }
     }
 
-    private func scrolledLines(_ lines: [String], _ state: inout TopState, availableLines: Int) -> [String] {
+    private func visibleTextLines(of lines: [String], updating state: inout TopState, availableLines: Int) -> [String] {
         let lines = lines.flatMap { ScreenText.hardWrapped($0, to: width) }
         state.height = availableLines
         state.layer.scroll = min(state.layer.scroll, max(0, lines.count - availableLines))
         return Array(lines.dropFirst(state.layer.scroll).prefix(availableLines))
     }
 
-    static func helpLines(mayWrite: Bool) -> [String] {
+    static func helpLines(allowsWrites: Bool) -> [String] {
         [
             "1 2 3 4     Show types, queues, nodes or failed tasks (also t u n f, Tab)",
             "↑ ↓ j k     Select a row (also PgUp, PgDn, Home, End); Esc deselects",
@@ -239,7 +245,7 @@ struct TopScreen {
             "F           Follow the selected row as the table is re-sorted",
             "p           Freeze or unfreeze the display",
         ]
-            + (mayWrite
+            + (allowsWrites
                 ? [
                     "", "P           Pause or resume the selected queue",
                     "r           Retry the selected or marked tasks",

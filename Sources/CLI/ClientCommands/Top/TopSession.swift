@@ -44,25 +44,28 @@ struct TopSession {
         _ = Self.now
         try AlternateScreen.open()
         defer { AlternateScreen.close() }
-        let sources = Self.makeInputSources(input)
+        let sources = Self.startInputSources(sendingTo: input)
         defer { for source in sources { source.cancel() } }
         let tasks = [
             Task { await refreshTrigger.run() },
-            Task { [client] in await Self.runFetchLoop(client, refreshTrigger, fetchTarget, input) },
+            Task { [client] in
+                await Self.runFetchLoop(
+                    client: client, refreshTrigger: refreshTrigger, fetchTarget: fetchTarget, sendingTo: input)
+            },
             Task { while await Task.sleepUntilElapsedOrCancelled(for: .seconds(1)) { input.yield(.tick) } },
         ]
         defer { for task in tasks { task.cancel() } }
 
         var data = TopData()
-        /// The scope of the tasks in `data.tasks`.
+        /// The filter with which `data.tasks` was fetched. Nil until a task list has been loaded.
         var listedScope: TopTaskScope?
-        draw(&data)
+        drawScreen(&data)
         for await next in inputs {
             switch next {
             case .keys(let keys):
                 for (keyIndex, key) in keys.enumerated() {
                     // Keys act on the rendered screen, so redraw between keys that arrive together.
-                    if keyIndex > 0 { draw(&data) }
+                    if keyIndex > 0 { drawScreen(&data) }
                     let page = state.layer.page
                     let effect = state.handleKey(key)
                     if state.layer.page != page {
@@ -101,19 +104,21 @@ struct TopSession {
             case .message(let text): state.message = text
             case .hungUp: return
             }
-            draw(&data)
+            drawScreen(&data)
         }
     }
 
-    private mutating func draw(_ data: inout TopData) {
+    private mutating func drawScreen(_ data: inout TopData) {
         data.now = Self.now
         if !state.isPaused { data.date = Date.now.timeIntervalSince1970 }
         var screen = TopScreen(data: data, terminal: Terminal(descriptor: STDOUT_FILENO))
-        AlternateScreen.drawFrame(screen.renderLines(&state))
+        AlternateScreen.drawFrame(screen.renderLines(updating: &state))
     }
 
     /// Starts dispatch sources for keyboard input and window resizes.
-    private static func makeInputSources(_ input: AsyncStream<Input>.Continuation) -> [any DispatchSourceProtocol] {
+    private static func startInputSources(sendingTo input: AsyncStream<Input>.Continuation)
+        -> [any DispatchSourceProtocol]
+    {
         let queue = DispatchQueue(label: "apus.keys")
         let keyboard = DispatchSource.makeReadSource(fileDescriptor: STDIN_FILENO, queue: queue)
         let reader = Mutex(KeyPressParser())
@@ -135,19 +140,19 @@ struct TopSession {
 
     /// Fetches the current page and a cluster sample on every refresh.
     private static func runFetchLoop(
-        _ client: WatchClient, _ refreshTrigger: RefreshTrigger, _ fetchTarget: FetchTarget,
-        _ input: AsyncStream<Input>.Continuation
+        client: WatchClient, refreshTrigger: RefreshTrigger, fetchTarget: FetchTarget,
+        sendingTo input: AsyncStream<Input>.Continuation
     ) async {
         for await _ in refreshTrigger.refreshes {
             let (page, isPaused) = fetchTarget.value
             do {
                 switch page {
-                case .tasks(let scope): input.yield(.tasks(try await scope.fetchTasks(client), page))
+                case .tasks(let scope): input.yield(.tasks(try await scope.fetchTasks(using: client), page))
                 case .task(let id):
-                    input.yield(.details(try await TopTaskDetails.fetchAndRenderLines(client, id), page))
+                    input.yield(.details(try await TopTaskDetails.fetchAndRenderLines(using: client, taskID: id), page))
                 case .table, .help: break
                 }
-                if !isPaused { input.yield(.sample(try await TopSample.fetch(client, at: now), at: now)) }
+                if !isPaused { input.yield(.sample(try await TopSample.fetch(using: client, atSeconds: now), at: now)) }
             } catch {
                 if Task.isCancelled { return }
                 input.yield(.problem("\(error)"))

@@ -29,7 +29,7 @@ struct TopState {
         var filter = ""
         /// The scroll offset of a text page, in lines.
         var scroll = 0
-        /// The sort order and filter with which the rows were last drawn.
+        /// The sort order and filter with which the rows were last drawn. Nil before the first draw.
         var lastDrawnOrder: TopRowOrder?
     }
 
@@ -46,13 +46,14 @@ struct TopState {
     /// True while the user is typing a filter.
     private(set) var isEditingFilter = false
     private(set) var isPaused = false
-    /// The action that is waiting for confirmation.
+    /// The action that is waiting for the user's confirmation. Nil if no prompt is shown.
     private(set) var pendingAction: TopAction?
-    /// A status message for the footer, such as the result of an action.
+    /// A status message for the footer, such as the result of an action. Nil if there is none to show.
     var message: String?
     /// The number of visible rows or lines below the header. Drawing updates this value.
     var height = 10
-    /// The number of columns of the table that was drawn last, which the sort keys need.
+    /// The number of columns in the most recently drawn table, used to wrap around when the user changes the sort
+    /// column.
     var columnCount = 1
     var defaultSortColumn = 0
     /// The names of the paused queues in the queue table.
@@ -85,7 +86,7 @@ struct TopState {
         switch key {
         case .character("q"), .escape,
             .left where layers.count > 1:
-            return handleBackKey(key)
+            return goBackOrQuit(for: key)
         case .character("1"), .character("t"): return switchTab(to: .table(.type))
         case .character("2"), .character("u"): return switchTab(to: .table(.queue))
         case .character("3"), .character("n"): return switchTab(to: .table(.node))
@@ -95,10 +96,10 @@ struct TopState {
         case .character("p"): isPaused.toggle()
         default:
             switch layer.page {
-            case .help, .task: handleScrollKey(key)
+            case .help, .task: scrollTextPage(for: key)
             case .table, .tasks: return handleListKey(key)
             }
-            if case .task(let id) = layer.page { return handleTaskPageKey(key, id) }
+            if case .task(let id) = layer.page { return requestRetryOrCancel(for: key, taskID: id) }
         }
         return nil
     }
@@ -126,7 +127,7 @@ struct TopState {
 
     /// Undoes one level of state. Escape first clears the filter, then the marks, then the top-level selection.
     /// Otherwise the key closes the page or quits.
-    private mutating func handleBackKey(_ key: KeyPress) -> Effect? {
+    private mutating func goBackOrQuit(for key: KeyPress) -> Effect? {
         if key == .escape {
             if !layer.filter.isEmpty {
                 layer.filter = ""
@@ -160,20 +161,20 @@ struct TopState {
 
     private mutating func handleListKey(_ key: KeyPress) -> Effect? {
         switch key {
-        case .down, .character("j"): layer.list.moveSelection(by: 1, height: height)
-        case .up, .character("k"): layer.list.moveSelection(by: -1, height: height)
-        case .pageDown: layer.list.moveSelection(by: height, height: height)
-        case .pageUp: layer.list.moveSelection(by: -height, height: height)
-        case .home, .character("g"): layer.list.moveSelection(by: -.max / 2, height: height)
-        case .end, .character("G"): layer.list.moveSelection(by: .max / 2, height: height)
-        case .character(" "): layer.list.toggleMark(height: height)
+        case .down, .character("j"): layer.list.moveSelection(by: 1, visibleRowCount: height)
+        case .up, .character("k"): layer.list.moveSelection(by: -1, visibleRowCount: height)
+        case .pageDown: layer.list.moveSelection(by: height, visibleRowCount: height)
+        case .pageUp: layer.list.moveSelection(by: -height, visibleRowCount: height)
+        case .home, .character("g"): layer.list.moveSelection(by: -.max / 2, visibleRowCount: height)
+        case .end, .character("G"): layer.list.moveSelection(by: .max / 2, visibleRowCount: height)
+        case .character(" "): layer.list.toggleMarkOnSelectedRow(visibleRowCount: height)
         case .character("/"): isEditingFilter = true
         case .character("F"): layer.list.isFollowing.toggle()
         case .character("<"): moveSortColumn(by: -1)
         case .character(">"): moveSortColumn(by: 1)
         case .character("I"): layer.sorting = Sorting(column: sorting.column, isReversed: !sorting.isReversed)
         case .enter, .right: return openSelectedRow()
-        case .character("P"), .character("r"), .character("c"): handleActionKey(key)
+        case .character("P"), .character("r"), .character("c"): requestAction(for: key)
         default: break
         }
         return nil
@@ -185,7 +186,7 @@ struct TopState {
 
     private mutating func openSelectedRow() -> Effect? {
         guard let name = layer.list.selected else {
-            layer.list.moveSelection(by: 1, height: height)
+            layer.list.moveSelection(by: 1, visibleRowCount: height)
             return nil
         }
         switch layer.page {
@@ -197,7 +198,7 @@ struct TopState {
         }
     }
 
-    private mutating func handleScrollKey(_ key: KeyPress) {
+    private mutating func scrollTextPage(for key: KeyPress) {
         let steps: Int
         switch key {
         case .down, .character("j"), .enter: steps = 1
@@ -212,22 +213,25 @@ struct TopState {
 
     // MARK: Actions
 
-    private mutating func handleActionKey(_ key: KeyPress) {
+    private mutating func requestAction(for key: KeyPress) {
         let targets = layer.list.actionTargets
         switch (layer.page, key) {
         case (.table(.queue), .character("P")):
-            guard let queue = layer.list.selected else { return promptToSelect("a queue") }
+            guard let queue = layer.list.selected else { return showSelectionHint(objectKind: "a queue") }
             requestConfirmation(for: pausedQueues.contains(queue) ? .resumeQueue(queue) : .pauseQueue(queue))
         case (.tasks, .character("r")):
-            targets.isEmpty ? promptToSelect("a task") : requestConfirmation(for: .retry(Self.taskIDs(ofRows: targets)))
+            targets.isEmpty
+                ? showSelectionHint(objectKind: "a task")
+                : requestConfirmation(for: .retry(Self.taskIDs(ofRows: targets)))
         case (.tasks, .character("c")):
             targets.isEmpty
-                ? promptToSelect("a task") : requestConfirmation(for: .cancel(Self.taskIDs(ofRows: targets)))
+                ? showSelectionHint(objectKind: "a task")
+                : requestConfirmation(for: .cancel(Self.taskIDs(ofRows: targets)))
         default: break
         }
     }
 
-    private mutating func handleTaskPageKey(_ key: KeyPress, _ id: TaskID) -> Effect? {
+    private mutating func requestRetryOrCancel(for key: KeyPress, taskID id: TaskID) -> Effect? {
         if key == .character("r") { requestConfirmation(for: .retry([id.description])) }
         if key == .character("c") { requestConfirmation(for: .cancel([id.description])) }
         return nil
@@ -237,7 +241,9 @@ struct TopState {
         Set(rows.compactMap { TaskID(row: $0) }).sorted().map(\.description)
     }
 
-    private mutating func promptToSelect(_ noun: String) { message = "Select \(noun) with the arrow keys first." }
+    private mutating func showSelectionHint(objectKind noun: String) {
+        message = "Select \(noun) with the arrow keys first."
+    }
 
     private mutating func requestConfirmation(for action: TopAction) {
         guard allowsWrites else {

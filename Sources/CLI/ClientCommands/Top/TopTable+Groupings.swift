@@ -21,11 +21,12 @@ extension TopTable {
 
     private init(types history: TopHistory) {
         columns = [
-            .nameColumn("TYPE"), .numberColumn("RUNS/S", 7, key: "runs_per_second"),
-            .numberColumn("BUSY", 5, key: "running"),
-            .barColumn("SLOT TIME", dropPriority: 1, key: "slot_time_share"),
-            .numberColumn("P95 WAIT", 9, key: "p95_wait_seconds"),
-            .numberColumn("P95 RUN", 8, key: "p95_run_seconds"), .numberColumn("FAILED", 7, key: "failure_share"),
+            .nameColumn("TYPE"), .numberColumn("RUNS/S", width: 7, jsonKey: "runs_per_second"),
+            .numberColumn("BUSY", width: 5, jsonKey: "running"),
+            .barColumn("SLOT TIME", dropPriority: 1, jsonKey: "slot_time_share"),
+            .numberColumn("P95 WAIT", width: 9, jsonKey: "p95_wait_seconds"),
+            .numberColumn("P95 RUN", width: 8, jsonKey: "p95_run_seconds"),
+            .numberColumn("FAILED", width: 7, jsonKey: "failure_share"),
         ]
         defaultSortColumn = 3
         guard let sample = history.last else {
@@ -35,11 +36,11 @@ extension TopTable {
         let loads = history.busySlotsByType
         let totalLoad = loads.values.reduce(0, +)
         rows = sample.types.compactMap { type in
-            let running = sample.runningAttempts(of: type)
+            let running = sample.runningAttemptCount(of: type)
             let share = totalLoad > 0 ? loads[type.name].map { $0 / totalLoad } : nil
             let recent = type.recent
             let rate = recent.map { $0.completionRate + $0.failureRate }
-            // Hide idle types, because every node serves a dozen built-in types that may never be used.
+            // Hide idle task types, because every node serves a dozen built-in types that may never be used.
             guard running > 0 || rate ?? 0 > 0 || recent?.wait.p95 != nil || share ?? 0 > 0 else { return nil }
             let failed = recent.flatMap { recent in rate.flatMap { $0 > 0 ? recent.failureRate / $0 : nil } }
             return Row(
@@ -47,23 +48,24 @@ extension TopTable {
                 cells: [
                     .textCell(type.name), .rateCell(rate), .countCell(running),
                     Cell(content: .bar(share ?? 0), sortValue: share ?? 0, color: .cyan),
-                    .durationCell(recent?.wait.p95),
-                    .durationCell(recent?.run.p95),
+                    .durationCell(seconds: recent?.wait.p95),
+                    .durationCell(seconds: recent?.run.p95),
                     .textCell(
-                        failed.map { String(format: "%.1f%%", $0 * 100) } ?? "-", order: failed,
-                        failed ?? 0 > 0.1 ? .red : nil),
+                        failed.map { String(format: "%.1f%%", $0 * 100) } ?? "-", sortValue: failed,
+                        color: failed ?? 0 > 0.1 ? .red : nil),
                 ])
         }
     }
 
     private init(queues sample: TopSample?) {
         columns = [
-            .nameColumn("QUEUE"), .numberColumn("MAX WAIT", 9), .numberColumn("READY", 6, key: "ready"),
-            .numberColumn("BUSY", 5, key: "running"),
-            .numberColumn("IN/S", 6, dropPriority: 2, key: "arrivals_per_second"),
-            .numberColumn("OUT/S", 6, dropPriority: 1, key: "finished_per_second"),
-            .numberColumn("P95 WAIT", 9, key: "p95_wait_seconds"),
-            .numberColumn("P95 RUN", 8, key: "p95_run_seconds"),
+            .nameColumn("QUEUE"), .numberColumn("MAX WAIT", width: 9),
+            .numberColumn("READY", width: 6, jsonKey: "ready"),
+            .numberColumn("BUSY", width: 5, jsonKey: "running"),
+            .numberColumn("IN/S", width: 6, dropPriority: 2, jsonKey: "arrivals_per_second"),
+            .numberColumn("OUT/S", width: 6, dropPriority: 1, jsonKey: "finished_per_second"),
+            .numberColumn("P95 WAIT", width: 9, jsonKey: "p95_wait_seconds"),
+            .numberColumn("P95 RUN", width: 8, jsonKey: "p95_run_seconds"),
         ]
         defaultSortColumn = 1
         // Count busy slots, because a queue's own count includes tasks that a node has leased but not started.
@@ -72,26 +74,27 @@ extension TopTable {
         rows = (sample?.queues ?? []).map { queue in
             let wait: Cell =
                 queue.settings.isPaused
-                ? .textCell("paused", order: -1, .yellow) : .durationCell(queue.oldestAgeSeconds)
+                ? .textCell("paused", sortValue: -1, color: .yellow) : .durationCell(seconds: queue.oldestAgeSeconds)
             return Row(
                 name: queue.name,
                 cells: [
                     .textCell(queue.name), wait, .countCell(queue.depth["pending"]), .countCell(busy[queue.name] ?? 0),
                     .rateCell(queue.recent.arrivalRate), .rateCell(queue.recent.completionRate),
-                    .durationCell(queue.recent.wait.p95),
-                    .durationCell(queue.recent.run.p95),
+                    .durationCell(seconds: queue.recent.wait.p95),
+                    .durationCell(seconds: queue.recent.run.p95),
                 ])
         }
     }
 
     private init(nodes history: TopHistory) {
         columns = [
-            .nameColumn("NODE"), .textColumn("STATE", 9...9),
-            .barColumn("SLOTS"), .numberColumn("BUSY", 6, key: "running"),
-            .numberColumn("OUT/S", 6, key: "finished_per_second"),
-            .numberColumn("READY", 6, key: "ready"), .numberColumn("UNFINISHED", 11, key: "unfinished"),
-            .numberColumn("STOLEN/S", 9, dropPriority: 1, key: "stolen_per_second"),
-            .numberColumn("JOURNAL", 8, dropPriority: 2, key: "journal_bytes"),
+            .nameColumn("NODE"), .textColumn("STATE", width: 9...9),
+            .barColumn("SLOTS"), .numberColumn("BUSY", width: 6, jsonKey: "running"),
+            .numberColumn("OUT/S", width: 6, jsonKey: "finished_per_second"),
+            .numberColumn("READY", width: 6, jsonKey: "ready"),
+            .numberColumn("UNFINISHED", width: 11, jsonKey: "unfinished"),
+            .numberColumn("STOLEN/S", width: 9, dropPriority: 1, jsonKey: "stolen_per_second"),
+            .numberColumn("JOURNAL", width: 8, dropPriority: 2, jsonKey: "journal_bytes"),
         ]
         defaultSortColumn = 0
         rows = (history.last?.cluster.members ?? []).filter { $0.state != "left" }.map { member in
@@ -103,18 +106,19 @@ extension TopTable {
             return Row(
                 name: member.name,
                 cells: [
-                    .textCell(member.name), .textCell(state, order: nil, color),
+                    .textCell(member.name), .textCell(state, sortValue: nil, color: color),
                     Cell(
                         content: .slots(member.busy ?? 0, of: isReporting ? member.slots : 0),
                         sortValue: member.busy.map { Double($0) / Double(max(1, member.slots)) }, color: .cyan),
                     .textCell(
-                        member.busy.map { "\($0)/\(member.slots)" } ?? "-", order: member.busy.map { Double($0) }),
+                        member.busy.map { "\($0)/\(member.slots)" } ?? "-", sortValue: member.busy.map { Double($0) }),
                     .rateCell(finishRate), .countCell(isReporting ? member.load.ready : nil),
                     .countCell(isReporting ? member.load.open : nil),
-                    .rateCell(isReporting ? history.ratePerSecond(ofNode: member.name, \.stolen) : nil),
+                    .rateCell(isReporting ? history.ratePerSecond(ofNode: member.name, counter: \.stolen) : nil),
                     .textCell(
                         member.disk.map { formatBytes($0.journalBytes) } ?? "-",
-                        order: member.disk.map { Double($0.journalBytes) }, member.disk?.isFull == true ? .red : nil),
+                        sortValue: member.disk.map { Double($0.journalBytes) },
+                        color: member.disk?.isFull == true ? .red : nil),
                 ])
         }
     }

@@ -10,18 +10,18 @@ struct TopTable {
         var isRightAligned = true
         /// True if sorting by this column starts with the smallest value.
         var isAscending = false
-        /// When space is short, columns with higher values are dropped first, and ties from the right. The first column
-        /// is never dropped.
+        /// The order in which columns are hidden when the screen is too narrow: higher values first, and the rightmost
+        /// among equal values. The first column is never hidden.
         var dropPriority = 0
         /// The field that holds the column's numeric value in `--json`. Nil if there is none.
         var key: String?
 
         static func nameColumn(_ title: String) -> Column {
-            textColumn(title, 10...40)
+            textColumn(title, width: 10...40)
         }
 
         /// Creates a text column that grows within `width` to fit its longest value.
-        static func textColumn(_ title: String, _ width: ClosedRange<Int>, dropPriority: Int = 0) -> Column {
+        static func textColumn(_ title: String, width: ClosedRange<Int>, dropPriority: Int = 0) -> Column {
             Column(
                 title: title, minWidth: width.lowerBound, maxWidth: width.upperBound, isRightAligned: false,
                 isAscending: true,
@@ -33,14 +33,14 @@ struct TopTable {
             Column(title: title, minWidth: 7, maxWidth: 7, isAscending: true)
         }
 
-        static func numberColumn(_ title: String, _ width: Int, dropPriority: Int = 0, key: String? = nil) -> Column {
-            Column(title: title, minWidth: width, maxWidth: width, dropPriority: dropPriority, key: key)
+        static func numberColumn(_ title: String, width: Int, dropPriority: Int = 0, jsonKey: String? = nil) -> Column {
+            Column(title: title, minWidth: width, maxWidth: width, dropPriority: dropPriority, key: jsonKey)
         }
 
-        static func barColumn(_ title: String, dropPriority: Int = 0, key: String? = nil) -> Column {
+        static func barColumn(_ title: String, dropPriority: Int = 0, jsonKey: String? = nil) -> Column {
             Column(
                 title: title, minWidth: title.count + 1, maxWidth: 32, isRightAligned: false,
-                dropPriority: dropPriority, key: key)
+                dropPriority: dropPriority, key: jsonKey)
         }
     }
 
@@ -51,7 +51,7 @@ struct TopTable {
             case bar(Double)
             /// The number of busy slots, out of a total.
             case slots(Int, of: Int)
-            /// An ID. If it does not fit, only its distinctive end is shown.
+            /// A task ID. If it does not fit, only its end is shown, because IDs differ mostly at the end.
             case id(String)
 
             /// The text that the filter searches.
@@ -63,26 +63,26 @@ struct TopTable {
             }
         }
         var content: Content
-        /// The value to sort by. Cells without one sort last, by their text and then by row name.
+        /// The value to sort by. Cells with a nil value sort last, by their text and then by row name.
         var sortValue: Double?
         var color: Terminal.Color?
 
-        static func textCell(_ text: String, order: Double? = nil, _ color: Terminal.Color? = nil) -> Cell {
+        static func textCell(_ text: String, sortValue order: Double? = nil, color: Terminal.Color? = nil) -> Cell {
             Cell(content: .text(text), sortValue: order, color: color)
         }
 
         static func countCell(_ count: (some BinaryInteger)?) -> Cell {
-            .textCell(count.map(formatCount) ?? "-", order: count.map { Double($0) })
+            .textCell(count.map(formatCount) ?? "-", sortValue: count.map { Double($0) })
         }
 
         static func rateCell(_ rate: Double?) -> Cell {
             .textCell(
                 rate.map { $0 < 99.95 ? String(format: "%.1f", $0) : formatCount(Int($0.rounded())) } ?? "-",
-                order: rate)
+                sortValue: rate)
         }
 
-        static func durationCell(_ seconds: Double?) -> Cell {
-            .textCell(seconds.map(formatShortDuration) ?? "-", order: seconds)
+        static func durationCell(seconds: Double?) -> Cell {
+            .textCell(seconds.map(formatShortDuration) ?? "-", sortValue: seconds)
         }
     }
 
@@ -104,7 +104,7 @@ struct TopTable {
     }
 
     /// Returns the row names, sorted by a column.
-    func sortedRowNames(by column: Int, isReversed: Bool) -> [String] {
+    func sortedRowNames(byColumn column: Int, isReversed: Bool) -> [String] {
         let isAscending = columns[column].isAscending != isReversed
         return rows.sorted { row, other in
             let (a, b) = (row.cells[column].sortValue, other.cells[column].sortValue)
@@ -125,13 +125,13 @@ struct TopTable {
         let shown = columns.indices.filter { columns[$0].title != "SLOTS" }
         var table = Table(columns: shown.map { Table.Column(title: columns[$0].title, isRightAligned: $0 > 0) })
         let rows = Dictionary(rows.map { ($0.name, $0) }) { first, _ in first }
-        table.rows = sortedRowNames(by: defaultSortColumn, isReversed: false).compactMap { rows[$0] }.map { row in
+        table.rows = sortedRowNames(byColumn: defaultSortColumn, isReversed: false).compactMap { rows[$0] }.map { row in
             shown.map { column in
                 let cell = row.cells[column]
                 if case .bar(let fraction) = cell.content {
                     return Table.Cell(String(format: "%.1f%%", fraction * 100))
                 }
-                return Table.Cell(escapeControlCharacters(cell.content.text, lineEnd: " "), cell.color)
+                return Table.Cell(escapeControlCharacters(cell.content.text, newlineReplacement: " "), cell.color)
             }
         }
         return table
@@ -159,7 +159,7 @@ struct TopTable {
         var rest = width - requiredWidth()
         for (position, column) in shown.enumerated()
         where rest > 0 && columns[column].maxWidth > columns[column].minWidth {
-            let extra = min(rest, max(0, preferredWidth(of: column) - widths[position]))
+            let extra = min(rest, max(0, preferredWidth(ofColumn: column) - widths[position]))
             widths[position] += extra
             rest -= extra
         }
@@ -167,7 +167,7 @@ struct TopTable {
     }
 
     /// Returns the width that a column can use, up to `maxWidth`: text needs only its length, and bars use any width.
-    private func preferredWidth(of column: Int) -> Int {
+    private func preferredWidth(ofColumn column: Int) -> Int {
         let texts = rows.map { row -> Int in
             switch row.cells[column].content {
             case .text(let text), .id(let text): ScreenText.displayWidth(of: text)
@@ -179,36 +179,36 @@ struct TopTable {
 
     /// Renders the column titles.
     ///
-    /// - Parameter sorted: The index of the sort column, which gets an arrow.
-    func headerLine(_ layout: Layout, sorted: Int, isReversed: Bool, terminal: Terminal) -> String {
+    /// - Parameter sortColumn: The index of the column that the rows are sorted by, which gets an arrow.
+    func headerLine(_ layout: Layout, sortColumn: Int, isReversed: Bool, terminal: Terminal) -> String {
         let cells = layout.parts.map { column, width -> String in
             let isAscending = columns[column].isAscending != isReversed
             var title = columns[column].title
-            if column == sorted {
+            if column == sortColumn {
                 // If the title fills the column, the arrow replaces its last letter so that the width does not change.
                 title = ScreenText.displayWidth(of: title) < width ? title : String(title.dropLast())
                 title += isAscending ? "▴" : "▾"
             }
             let text = ScreenText.paddedOrTruncated(title, to: width, isRightAligned: columns[column].isRightAligned)
-            return terminal.colorize(text, column == sorted ? .bold : .gray)
+            return terminal.colorize(text, column == sortColumn ? .bold : .gray)
         }
         return cells.joined(separator: String(repeating: " ", count: Self.gap))
     }
 
-    func rowLine(_ row: Row, _ layout: Layout, terminal: Terminal) -> String {
+    func renderRow(_ row: Row, layout: Layout, terminal: Terminal) -> String {
         layout.parts.map { column, width in
             let cell = row.cells[column]
             let text: String =
                 switch cell.content {
                 case .text(let text):
                     ScreenText.paddedOrTruncated(
-                        escapeControlCharacters(text, lineEnd: " "), to: width,
+                        escapeControlCharacters(text, newlineReplacement: " "), to: width,
                         isRightAligned: columns[column].isRightAligned)
                 case .id(let id):
                     ScreenText.paddedOrTruncated(id.count <= width ? id : "…" + id.suffix(width - 1), to: width)
                 case .bar(let fraction): ScreenText.paddedOrTruncated(Self.renderBar(fraction, width: width), to: width)
                 case .slots(let busy, let all):
-                    ScreenText.paddedOrTruncated(Self.renderSlots(busy, of: all, width: width), to: width)
+                    ScreenText.paddedOrTruncated(Self.renderSlots(busy: busy, outOf: all, width: width), to: width)
                 }
             return terminal.colorize(text, cell.color)
         }.joined(separator: String(repeating: " ", count: Self.gap))
@@ -224,7 +224,7 @@ struct TopTable {
     }
 
     /// Renders one square per slot, or a bar if the squares do not fit.
-    static func renderSlots(_ busy: Int, of all: Int, width: Int) -> String {
+    static func renderSlots(busy: Int, outOf all: Int, width: Int) -> String {
         guard all <= width else { return renderBar(Double(busy) / Double(max(1, all)), width: width) }
         return String(repeating: "■", count: min(busy, all)) + String(repeating: "□", count: max(0, all - busy))
     }

@@ -5,17 +5,19 @@ import Foundation
 
 /// The page of `top` that shows the details of one task.
 enum TopTaskDetails {
-    static func fetchAndRenderLines(_ client: WatchClient, _ id: TaskID) async throws -> [String] {
-        async let diagnosis = client.get("/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
-        async let events = client.get("/api/tasks/\(id)/events", as: TaskEventsDocument.self)
-        let task = try await client.get("/api/tasks/\(id)", as: TaskDocument.self)
-        // Dropped: the page omits these sections if the task's owner is unreachable.
-        return renderLines(task, try? await diagnosis, try? await events, terminal: Terminal(descriptor: STDOUT_FILENO))
+    static func fetchAndRenderLines(using client: WatchClient, taskID id: TaskID) async throws -> [String] {
+        async let diagnosis = client.fetchDocument(at: "/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
+        async let events = client.fetchDocument(at: "/api/tasks/\(id)/events", as: TaskEventsDocument.self)
+        let task = try await client.fetchDocument(at: "/api/tasks/\(id)", as: TaskDocument.self)
+        // Dropped: errors from fetching the diagnosis and events, because the page is still useful without them.
+        return renderLines(
+            task: task, diagnosis: try? await diagnosis, events: try? await events,
+            terminal: Terminal(descriptor: STDOUT_FILENO))
     }
 
     /// Renders the page. `diagnosis` and `events` are nil if the task's owner is unreachable.
     static func renderLines(
-        _ task: TaskDocument, _ diagnosis: TaskExplanationDocument?, _ events: TaskEventsDocument?, terminal: Terminal
+        task: TaskDocument, diagnosis: TaskExplanationDocument?, events: TaskEventsDocument?, terminal: Terminal
     )
         -> [String]
     {
@@ -25,9 +27,9 @@ enum TopTaskDetails {
         if let diagnosis, !isFinalStatus(task.status) {
             lines += wordWrap(diagnosis.detail, width: plain.columns) + [""]
         }
-        // A payload can be a megabyte long.
+        // Truncate each line, because a payload can be a megabyte long.
         lines += TaskReport(task: task).renderLines(terminal: plain).map { truncateText($0, to: 2000) }
         if let events { lines += [""] + EventsText(history: events).renderLines(terminal: plain) }
-        return lines.map { escapeControlCharacters($0, lineEnd: " ") }
+        return lines.map { escapeControlCharacters($0, newlineReplacement: " ") }
     }
 }

@@ -22,13 +22,13 @@ enum TopTaskScope: Hashable, Sendable {
 
     /// The query strings that find the tasks. Empty for a node, whose tasks are read from its slots.
     private var queries: [String] {
-        func runningAndRecentQueries(_ filter: String, _ name: String) -> [String] {
+        func queriesForRunningAndRecentTasks(filterName filter: String, filterValue name: String) -> [String] {
             let value = name.urlEscaped
             return ["\(filter)=\(value)&status=processing", "\(filter)=\(value)"]
         }
         return switch self {
-        case .type(let name): runningAndRecentQueries("task_type", name)
-        case .queue(let name): runningAndRecentQueries("queue", name)
+        case .type(let name): queriesForRunningAndRecentTasks(filterName: "task_type", filterValue: name)
+        case .queue(let name): queriesForRunningAndRecentTasks(filterName: "queue", filterValue: name)
         case .node: []
         case .failed: ["status=failed"]
         }
@@ -37,15 +37,16 @@ enum TopTaskScope: Hashable, Sendable {
     static let limit = 100
 
     /// Fetches the running tasks, followed by the newest tasks.
-    func fetchTasks(_ client: WatchClient) async throws -> [TopTask] {
+    func fetchTasks(using client: WatchClient) async throws -> [TopTask] {
         if case .node(let name) = self {
-            let workers = try await client.get("/api/workers", as: WorkersDocument.self)
+            let workers = try await client.fetchDocument(at: "/api/workers", as: WorkersDocument.self)
             return (workers.nodes.first { $0.node == name }?.slots ?? []).compactMap { TopTask($0, at: name) }
         }
         var tasks: [TopTask] = []
         var known: Set<TaskID> = []
         for query in queries {
-            let page = try await client.get("/api/tasks?\(query)&limit=\(Self.limit)", as: TaskListDocument.self)
+            let page = try await client.fetchDocument(
+                at: "/api/tasks?\(query)&limit=\(Self.limit)", as: TaskListDocument.self)
             tasks += page.tasks.filter { known.insert($0.id).inserted }.map(TopTask.init)
         }
         return tasks
@@ -63,9 +64,10 @@ struct TopTask: Equatable, Sendable {
     /// The number of attempts started. Nil if unknown.
     var attempts: Int?
     var finishedAt: Timestamp?
-    /// The node or worker on which the task runs or ran.
+    /// The node or worker on which the task runs or ran. Nil if the task has not started.
     var node: String?
-    /// The slot on that node. A task can occupy two slots: one for a stuck attempt, and one for the next attempt.
+    /// The number of the node's slot that runs the task. Nil unless the list shows one node's slots. A task can occupy
+    /// two slots: one for a stuck attempt, and one for the next attempt.
     var slot: Int?
     /// The node that owns the task.
     var owner: String?
@@ -119,7 +121,7 @@ extension [TopTask] {
         return map { task in
             if let new = freshByRow[task.row] { return new }
             var old = task
-            // The task is no longer listed, so its current status is known only on its details page.
+            // The new list no longer contains this task, so the status of an unfinished task is now unknown.
             if !isFinalStatus(task.status) { old.status = "?" }
             return old
         }
@@ -129,17 +131,18 @@ extension [TopTask] {
 extension TopTable {
     init(_ tasks: [TopTask], of scope: TopTaskScope, now: Double) {
         let isFailed = scope == .failed
-        // Slots do not report when a task was created, and may run tasks that other nodes own.
+        // A node's task list is built from its slots, which report no creation time. Show each task's owner instead of
+        // its age, because a slot may run another node's task.
         let isSlots = if case .node = scope { true } else { false }
         columns = [
-            .textColumn("TYPE", 10...30),
-            isFailed ? .elapsedTimeColumn("FAILED") : .textColumn("STATUS", 10...10),
-            .textColumn("QUEUE", 7...20, dropPriority: 2),
+            .textColumn("TYPE", width: 10...30),
+            isFailed ? .elapsedTimeColumn("FAILED") : .textColumn("STATUS", width: 10...10),
+            .textColumn("QUEUE", width: 7...20, dropPriority: 2),
             isFailed
-                ? .numberColumn("ATTEMPTS", 9, dropPriority: 3)
-                : isSlots ? .textColumn("OWNER", 7...20) : .elapsedTimeColumn("AGE"),
-            .numberColumn("RUNTIME", 8), .textColumn("NODE", 6...20, dropPriority: 1),
-            isFailed ? .textColumn("ERROR", 30...200) : .textColumn("ID", 9...36),
+                ? .numberColumn("ATTEMPTS", width: 9, dropPriority: 3)
+                : isSlots ? .textColumn("OWNER", width: 7...20) : .elapsedTimeColumn("AGE"),
+            .numberColumn("RUNTIME", width: 8), .textColumn("NODE", width: 6...20, dropPriority: 1),
+            isFailed ? .textColumn("ERROR", width: 30...200) : .textColumn("ID", width: 9...36),
         ]
         defaultSortColumn = 1
         func secondsSince(_ time: Timestamp?) -> Double? { time.map { max(0, now - Double($0.milliseconds) / 1000) } }
@@ -154,15 +157,15 @@ extension TopTable {
                 cells: [
                     .textCell(task.type),
                     isFailed
-                        ? .durationCell(secondsSince(task.finishedAt))
+                        ? .durationCell(seconds: secondsSince(task.finishedAt))
                         : .textCell(
-                            task.status == "processing" ? "running" : task.status, order: Double(position),
-                            TaskReport.color(forStatus: task.status)),
+                            task.status == "processing" ? "running" : task.status, sortValue: Double(position),
+                            color: TaskReport.color(forStatus: task.status)),
                     .textCell(task.queue),
                     isFailed
                         ? .countCell(task.attempts)
-                        : isSlots ? .textCell(task.owner ?? "-") : .durationCell(secondsSince(task.createdAt)),
-                    .durationCell(runtime),
+                        : isSlots ? .textCell(task.owner ?? "-") : .durationCell(seconds: secondsSince(task.createdAt)),
+                    .durationCell(seconds: runtime),
                     .textCell(task.node ?? "-"),
                     isFailed
                         ? .textCell(task.error ?? "-")

@@ -21,7 +21,7 @@ struct ClusterChangeTracker {
         var since: Timestamp
         var isReported = false
     }
-    /// The warnings in the last document.
+    /// The warnings in the most recent cluster document, keyed by their text.
     private var warnings: [String: Warning] = [:]
 
     /// A warning that clears in less than this time is not reported.
@@ -44,26 +44,26 @@ struct ClusterChangeTracker {
         last = cluster
         guard let before else {
             // The status report already shows earlier failovers and warnings, so mark them as reported.
-            for failover in cluster.failovers { _ = failoverEvents(of: failover, at: now) }
+            for failover in cluster.failovers { _ = takeUnreportedEvents(of: failover, at: now) }
             for warning in cluster.warnings { warnings[warning] = Warning(since: now, isReported: true) }
             return events
         }
-        events += membershipEvents(before, cluster, at: now)
-        for failover in cluster.failovers { events += failoverEvents(of: failover, at: now) }
+        events += membershipEvents(from: before, to: cluster, at: now)
+        for failover in cluster.failovers { events += takeUnreportedEvents(of: failover, at: now) }
         if !isFullyReplicated(before), isFullyReplicated(cluster) {
             let text = "replication restored: every task has \(pluralize(cluster.view.copies, "replica"))"
             events.append(Event(at: now, text: text, color: .green))
         }
-        events += persistentWarningEvents(cluster.warnings, at: now)
+        events += eventsForLastingWarnings(cluster.warnings, at: now)
         return events.sorted { $0.at.milliseconds < $1.at.milliseconds }
     }
 
     /// Returns events for the warnings that have just lasted long enough to be reported.
-    private mutating func persistentWarningEvents(_ current: [String], at now: Timestamp) -> [Event] {
+    private mutating func eventsForLastingWarnings(_ currentWarnings: [String], at now: Timestamp) -> [Event] {
         var events: [Event] = []
         let before = warnings
         warnings = [:]
-        for warning in current {
+        for warning in currentWarnings {
             var known = before[warning] ?? Warning(since: now)
             if !known.isReported, now.milliseconds - known.since.milliseconds >= Self.minWarningMilliseconds {
                 events.append(Event(at: known.since, text: substituteProgramName(in: warning), color: .yellow))
@@ -78,8 +78,10 @@ struct ClusterChangeTracker {
         cluster.ledgers.allSatisfy { $0.isAvailable && $0.isFullyReplicated }
     }
 
-    private func membershipEvents(_ before: ClusterDocument, _ cluster: ClusterDocument, at now: Timestamp) -> [Event] {
-        // Joining takes only a moment, so a node is reported once it has joined.
+    private func membershipEvents(from before: ClusterDocument, to cluster: ClusterDocument, at now: Timestamp)
+        -> [Event]
+    {
+        // Skip nodes in the brief `joining` state. They are reported once they have joined.
         cluster.members.filter { $0.state != "joining" }.compactMap { member in
             let previous = before.members.first { $0.name == member.name }
             guard previous?.state != member.state || previous?.generation != member.generation else {
@@ -102,7 +104,7 @@ struct ClusterChangeTracker {
     }
 
     /// Returns events for the phases of a failover that have not been reported yet.
-    private mutating func failoverEvents(of failover: FailoverDocument, at now: Timestamp) -> [Event] {
+    private mutating func takeUnreportedEvents(of failover: FailoverDocument, at now: Timestamp) -> [Event] {
         let name = "\(failover.ledger)/\(failover.term)"
         func markReportedIfNew(phase: String) -> Bool { reportedPhases.insert(name + phase).inserted }
         guard failover.recovered > 0 else { return [] }

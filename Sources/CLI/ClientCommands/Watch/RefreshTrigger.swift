@@ -38,17 +38,17 @@ final class RefreshTrigger: Sendable {
     }
 
     private func refreshPeriodically() async {
-        // The pause returns false when the task is cancelled.
+        // The sleep returns false when the Swift task is cancelled, which ends the loop.
         while await Task.sleepUntilElapsedOrCancelled(for: Self.interval) { requestRefresh() }
     }
 
     private func listenForEvents() async {
         var backoff = Self.initialBackoff
         while !Task.isCancelled {
-            if let node = await client.currentNode() {
-                let hasReceivedEvents = await followEventStream(node)
-                // The stream may have ended because its node died.
-                await client.invalidateNode(node)
+            if let node = await client.responsiveNodeURL() {
+                let hasReceivedEvents = await followEventStream(ofNodeURL: node)
+                // Stop preferring this node, because its stream may have ended when the node died.
+                await client.stopPreferringNode(at: node)
                 requestRefresh()
                 if hasReceivedEvents { backoff = Self.initialBackoff }
             }
@@ -58,10 +58,10 @@ final class RefreshTrigger: Sendable {
     }
 
     /// Reads a node's event stream until it ends or stays idle for too long. Returns whether any event arrived.
-    private func followEventStream(_ node: String) async -> Bool {
+    private func followEventStream(ofNodeURL node: String) async -> Bool {
         let progress = EventStreamProgress()
         await withTaskGroup(of: Void.self) { group in
-            group.addTask { await self.readEventStream(node, into: progress) }
+            group.addTask { await self.readEventStream(ofNodeURL: node, into: progress) }
             group.addTask {
                 // A hung node keeps its connections open but sends nothing.
                 while await Task.sleepUntilElapsedOrCancelled(for: Self.interval) {
@@ -74,15 +74,15 @@ final class RefreshTrigger: Sendable {
         return progress.hasReceivedEvents
     }
 
-    private func readEventStream(_ node: String, into progress: EventStreamProgress) async {
+    private func readEventStream(ofNodeURL node: String, into progress: EventStreamProgress) async {
         var request = OutboundRequest(
             .get, node + "/api/events?topics=cluster", headers: [.accept: "text/event-stream"],
             timeout: .seconds(86_400),
             maxResponseBytes: 0)
         request.connectTimeout = .seconds(2)
-        try? Credentials.current.addAuthorization(&request.headers, for: node)  // Dropped: the command has reported this error.
-        request.onBody = { [self] bytes in if progress.recordBytes(bytes) { requestRefresh() } }
-        _ = try? await ClusterClient.httpClient.get().send(request)  // Dropped: the caller reconnects.
+        try? Credentials.current.addAuthorization(to: &request.headers, forNodeURL: node)  // Dropped: a credentials error, already reported.
+        request.onBody = { [self] bytes in if progress.consumeAndDetectEvent(bytes) { requestRefresh() } }
+        _ = try? await ClusterClient.httpClient.get().send(request)  // Dropped: a stream error; the caller reconnects.
     }
 }
 
@@ -96,10 +96,10 @@ private final class EventStreamProgress: Sendable {
     private let state = Mutex(State())
 
     /// Consumes received bytes, and returns whether they completed an event.
-    func recordBytes(_ bytes: [UInt8]) -> Bool {
+    func consumeAndDetectEvent(_ bytes: [UInt8]) -> Bool {
         state.withLock { state in
             state.lastReceivedAt = .now
-            guard state.counter.countEvents(bytes) > 0 else { return false }
+            guard state.counter.countEvents(completedBy: bytes) > 0 else { return false }
             state.hasReceivedEvents = true
             return true
         }

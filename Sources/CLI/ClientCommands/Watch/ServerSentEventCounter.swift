@@ -9,7 +9,7 @@ struct ServerSentEventCounter {
     private static let dataField = Array("data:".utf8)
 
     /// Consumes bytes, and returns the number of events that they complete.
-    mutating func countEvents(_ bytes: some Sequence<UInt8>) -> Int {
+    mutating func countEvents(completedBy bytes: some Sequence<UInt8>) -> Int {
         var count = 0
         for byte in bytes where byte != UInt8(ascii: "\r") {
             guard byte == UInt8(ascii: "\n") else {

@@ -18,20 +18,20 @@ struct StatusWatch {
         let client = try options.makeWatchClient()
         let refreshTrigger = RefreshTrigger(client)
         let alerts = AlertPoller()
-        let tasks = [Task { await refreshTrigger.run() }, Task { await alerts.run(client) }]
+        let tasks = [Task { await refreshTrigger.run() }, Task { await alerts.pollAlerts(using: client) }]
         defer { for task in tasks { task.cancel() } }
         var page = StatusPage()
         for await _ in refreshTrigger.refreshes {
             let local = options.isLocal ? try LocalClusterDirectory().requireState() : nil
-            // Dropped: the next refresh fetches the queues again.
-            async let queues = try? client.get("/api/queues", as: QueuesDocument.self)
-            // Dropped: the report shows that no node responded.
-            let cluster = try? await client.get("/api/cluster", as: ClusterDocument.self)
-            if let cluster { await client.updateNodes(from: cluster.members) }
+            // Dropped: the error from fetching the queues, because the next refresh fetches them again.
+            async let queues = try? client.fetchDocument(at: "/api/queues", as: QueuesDocument.self)
+            // Dropped: the request error, because the report then shows that no node responded.
+            let cluster = try? await client.fetchDocument(at: "/api/cluster", as: ClusterDocument.self)
+            if let cluster { await client.updateNodeURLs(from: cluster.members) }
             let report = StatusReport(cluster: cluster, queues: await queues, alerts: await alerts.latest, local: local)
             let terminal = Terminal(descriptor: STDOUT_FILENO)
             guard !isOutputClosed() else { return }
-            writeToOutput(page.renderUpdate(report, isWide: isWide, terminal: terminal))
+            writeUnescapedOutput(page.renderUpdate(report, isWide: isWide, terminal: terminal))
             try await Task.sleep(for: Self.minRefreshInterval)
         }
     }
@@ -43,11 +43,11 @@ private actor AlertPoller {
 
     private static let interval = Duration.seconds(2)
 
-    func run(_ client: WatchClient) async {
+    func pollAlerts(using client: WatchClient) async {
         repeat {
-            guard let node = await client.currentNode() else { continue }
-            // Dropped: the previous alerts stay on screen until a request succeeds.
-            if let alerts = try? await Alert.fetch(from: ClusterClient(nodes: [node])) { latest = alerts }
+            guard let node = await client.responsiveNodeURL() else { continue }
+            // Dropped: the request error, because the previous alerts stay on screen until a request succeeds.
+            if let alerts = try? await Alert.fetchAlerts(from: ClusterClient(nodes: [node])) { latest = alerts }
         } while await Task.sleepUntilElapsedOrCancelled(for: Self.interval)
     }
 }
@@ -62,10 +62,10 @@ struct StatusPage {
     mutating func renderUpdate(_ report: StatusReport, isWide: Bool, terminal: Terminal) -> String {
         let (columns, rows) = (terminal.columns ?? 80, terminal.rows ?? 24)
         var terminal = terminal
-        // The last column stays empty.
+        // Leave the rightmost column empty, because `LiveRegion` does not draw in it.
         terminal.columns = max(1, columns - 1)
         let now = Timestamp(milliseconds: Int64(report.now.timeIntervalSince1970 * 1000))
-        // Sort again, because a warning is reported late but with its start time.
+        // Sort all events again, because a warning is reported after a delay but is dated from when it began.
         events = (events + changeTracker.detectChanges(in: report.cluster, at: now)).sorted {
             $0.at.milliseconds < $1.at.milliseconds
         }
@@ -83,7 +83,8 @@ struct StatusPage {
         events.removeFirst(overflow.count)
         if !visibleEvents.isEmpty { lines += [""] + visibleEvents.reversed().joined() }
         return region.renderUpdate(
-            lines, above: overflow.flatMap { Self.renderEvent($0, terminal) }, columns: columns, rows: rows)
+            lines, permanentLinesAbove: overflow.flatMap { Self.renderEvent($0, terminal) }, columns: columns,
+            rows: rows)
     }
 
     private static func renderEvent(_ event: ClusterChangeTracker.Event, _ terminal: Terminal) -> [String] {

@@ -7,27 +7,31 @@ import HTTPTypes
 actor WatchClient {
     private var client: ClusterClient
     private var node: String?
-    /// Returns a client for the local nodes that are currently running.
+    /// A function that returns a client for the local nodes that are currently running. Nil if the cluster was given by
+    /// URL.
     private let refresh: (@Sendable () throws -> ClusterClient)?
 
     /// Creates a client.
     ///
-    /// - Parameter refresh: If nil, other nodes are discovered from the cluster's member list instead.
+    /// - Parameter refresh: Returns a client for the local nodes that are currently running. If nil, other nodes are
+    ///   discovered from the cluster's member list instead.
     init(_ client: ClusterClient, refresh: (@Sendable () throws -> ClusterClient)? = nil) {
         self.client = client
         self.refresh = refresh
     }
 
-    /// The timeout before other nodes are tried. A dead node fails immediately, but a paused node looks like a busy
-    /// one.
+    /// How long to wait for the preferred node before trying the others. A dead node fails immediately, but a paused
+    /// node just does not respond.
     private static let preferredNodeTimeout = Duration.seconds(2)
-    /// The timeout when all nodes are tried. It is longer, because a very slow cluster is still worth watching.
+    /// The timeout of a request that is sent to all nodes. It is longer than `preferredNodeTimeout`, so that a very
+    /// slow cluster can still be watched.
     private static let anyNodeTimeout = Duration.seconds(5)
 
     /// Fetches a document from any node that can serve it. Throws a `CommandFailure` if none can.
-    func get<Document: Decodable & Sendable>(_ path: String, as type: Document.Type) async throws -> Document {
+    func fetchDocument<Document: Decodable & Sendable>(at path: String, as type: Document.Type) async throws -> Document
+    {
         if let node,
-            // Dropped: all nodes are tried next.
+            // Dropped: the preferred node's error, because the request is then sent to all nodes.
             let response = try? await ClusterClient.send(.get, path, to: node, timeout: Self.preferredNodeTimeout),
             response.status == 200
         {
@@ -52,18 +56,18 @@ actor WatchClient {
     }
 
     /// Returns the URL of a responsive node, or nil if there is none.
-    func currentNode() async -> String? {
+    func responsiveNodeURL() async -> String? {
         if let node { return node }
-        node = try? await client.findReachableNodeURL()  // Dropped: `get` reports the failure.
+        node = try? await client.findReachableNodeURL()  // Dropped: `fetchDocument` reports the same failure.
         return node
     }
 
     /// Stops preferring a node that may have died. The next node that responds takes its place.
-    func invalidateNode(_ node: String) { if self.node == node { self.node = nil } }
+    func stopPreferringNode(at node: String) { if self.node == node { self.node = nil } }
 
     /// Adds the addresses of the cluster's members, so that the client survives the failure of the node that the user
     /// named.
-    func updateNodes(from members: [MemberDocument]) {
+    func updateNodeURLs(from members: [MemberDocument]) {
         guard refresh == nil, let first = client.nodes.first, let scheme = first.split(separator: ":").first else {
             return
         }

@@ -49,17 +49,17 @@ struct ApusCommand: AsyncParsableCommand {
             }
             StandardError.shared.flush()
         } catch {
-            if let failure = failure(for: error) {
-                failure.report(arguments: arguments)
+            if let failure = commandFailure(for: error) {
+                failure.printReport(commandLineArguments: arguments)
                 Foundation.exit(failure.code)
             }
             let code = exitCode(for: error)
-            // The parser prints only help and completion scripts. Other messages may quote arguments or responses, and
-            // need escaping.
+            // Let the argument parser print only help and completion scripts. Error messages are printed below, because
+            // they may quote arguments or responses that need escaping.
             if code == .success { exit(withError: error) }
             let text = message(for: error)
-            if !text.isEmpty, CommandFailure.wantsJSON(arguments) {
-                CommandFailure(text, code: code.rawValue).report(arguments: arguments)
+            if !text.isEmpty, CommandFailure.hasJSONFlag(in: arguments) {
+                CommandFailure(text, code: code.rawValue).printReport(commandLineArguments: arguments)
             } else if !text.isEmpty {
                 printToStandardError(fullMessage(for: error), indent: "")
             }
@@ -79,10 +79,11 @@ struct ApusCommand: AsyncParsableCommand {
 
     /// Converts an error to a `CommandFailure`. Returns nil for errors that the argument parser formats, together with
     /// the usage of the command.
-    private static func failure(for error: any Error) -> CommandFailure? {
+    private static func commandFailure(for error: any Error) -> CommandFailure? {
         switch error {
         case let failure as CommandFailure: failure
-        // This error is thrown while the command runs, when the parser could only add the usage of the root command.
+        // A `ValidationError` that reaches this point was thrown by a running command. The parser would add the usage
+        // of the root command to it, which does not help.
         case let error as ValidationError: CommandFailure(error.message, code: 64)
         // 78 is EX_CONFIG in sysexits.h.
         case let error as SettingsError: CommandFailure("invalid configuration: \(error)", code: 78)

@@ -24,10 +24,10 @@ struct JournalCommand: ParsableCommand {
         var json = false
 
         func run() throws {
-            let dataDirectory = try target.lockDirectory()
+            let dataDirectory = try target.lockDataDirectory()
             defer { dataDirectory.lock.release() }
-            let inspection = try dataDirectory.inspect()
-            let unreadable = dataDirectory.unreadableRecords(inspection)
+            let inspection = try dataDirectory.inspectJournal()
+            let unreadable = dataDirectory.unreadableRecords(given: inspection)
             let document = JournalDocument(inspection, unreadable: unreadable, in: dataDirectory)
             if json {
                 try printJSON(encoding: document)
@@ -54,25 +54,25 @@ struct JournalCommand: ParsableCommand {
         var json = false
 
         func run() throws {
-            let dataDirectory = try target.lockDirectory()
+            let dataDirectory = try target.lockDataDirectory()
             defer { dataDirectory.lock.release() }
-            let inspection = try dataDirectory.inspect()
-            let unreadable = dataDirectory.unreadableRecords(inspection)
+            let inspection = try dataDirectory.inspectJournal()
+            let unreadable = dataDirectory.unreadableRecords(given: inspection)
             let journal = JournalDocument(inspection, unreadable: unreadable, in: dataDirectory)
             var result = RepairDocument(journal: journal)
             printMessage(inspection.reportText(unreadableFiles: unreadable.map(\.text)))
-            let rolledBackFiles = try StoredNode.outdatedFiles(in: dataDirectory.volume)
+            let rolledBackFiles = try StoredNode.outdatedFileNames(in: dataDirectory.volume)
             if unreadable.contains(where: { $0.segment > 0 }), rolledBackFiles.isEmpty {
                 result.action = .skipRecords
-                try skipUnreadableRecords(unreadable, dataDirectory)
+                try skipUnreadableRecords(unreadable, in: dataDirectory)
             } else if inspection.segments.isEmpty, rolledBackFiles.isEmpty {
                 printMessage("There is no journal to repair.")
             } else {
                 result.action = .moveJournal
                 if yes {
-                    result.movedTo = try quarantineJournal(dataDirectory, with: rolledBackFiles)
+                    result.movedTo = try quarantineJournal(in: dataDirectory, alongWith: rolledBackFiles)
                 } else {
-                    printMessage(repairExplanation(dataDirectory, isIntact: journal.intact))
+                    printMessage(repairExplanation(for: dataDirectory, isJournalIntact: journal.intact))
                 }
             }
             result.performed = yes && result.action != .nothing
@@ -83,12 +83,13 @@ struct JournalCommand: ParsableCommand {
         private func printMessage(_ text: String) { if !json { printParagraph(text) } }
 
         /// Moves the journal and `otherFiles` into a subdirectory, and returns the path of that subdirectory.
-        private func quarantineJournal(_ dataDirectory: LockedDataDirectory, with otherFiles: [String]) throws -> String
+        private func quarantineJournal(in dataDirectory: LockedDataDirectory, alongWith otherFiles: [String]) throws
+            -> String
         {
             let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
-            // The file `node` stays unless it is in `otherFiles`. A former member that finds no journal generates a new
-            // store ID by itself.
-            let moved = try dataDirectory.volume.quarantineJournal(others: otherFiles, at: now)
+            // The identity file, `node`, stays in place unless it is in `otherFiles`. That is safe, because a former
+            // cluster member that finds no journal generates a new store ID by itself.
+            let moved = try dataDirectory.volume.quarantineJournal(additionalFiles: otherFiles, at: now)
             let path = "\(dataDirectory.path)/\(moved.directory)"
             printMessage("Moved \(pluralize(moved.files.count, "file")) to \(path).")
             printMessage(
@@ -97,7 +98,7 @@ struct JournalCommand: ParsableCommand {
             return path
         }
 
-        private func skipUnreadableRecords(_ records: [StoredLedgers.Unreadable], _ dataDirectory: LockedDataDirectory)
+        private func skipUnreadableRecords(_ records: [StoredLedgers.Unreadable], in dataDirectory: LockedDataDirectory)
             throws
         {
             let (name, skipped) = (dataDirectory.owner.name, pluralize(records.count, "unreadable record"))
@@ -112,17 +113,19 @@ struct JournalCommand: ParsableCommand {
             // Skipping a record can reveal another unreadable record of the same ledger.
             var rest = records
             while !rest.isEmpty {
-                try StoredNode.markRecordsSkipped(rest, of: dataDirectory.volume, seed: .random(in: .min ... .max))
+                try StoredNode.markRecordsSkipped(
+                    rest, in: dataDirectory.volume, storeIDSeed: .random(in: .min ... .max))
                 rest = try StoredNode.unreadableRecords(in: dataDirectory.volume, owner: dataDirectory.owner)
             }
             printMessage(
                 "Start \(name) again. It will skip the unreadable \(records.count == 1 ? "record" : "records").")
         }
 
-        private func repairExplanation(_ dataDirectory: LockedDataDirectory, isIntact: Bool) -> String {
+        private func repairExplanation(for dataDirectory: LockedDataDirectory, isJournalIntact: Bool) -> String {
             let name = dataDirectory.owner.name
             let intact =
-                isIntact ? "The journal's checksums are valid. Repair it only if \(name) still fails to start.\n" : ""
+                isJournalIntact
+                ? "The journal's checksums are valid. Repair it only if \(name) still fails to start.\n" : ""
             return intact + """
                 The repair moves the journal to \(dataDirectory.path)/damaged-TIME without deleting anything. Afterward:
                   - \(name) starts as if it had a new disk. It keeps its name and its quorum vote, but has no tasks.
@@ -142,10 +145,10 @@ struct JournalTarget: ParsableArguments {
     var node: String
 
     /// Locks the data directory, so that no node starts on it while the command runs.
-    func lockDirectory() throws -> LockedDataDirectory {
+    func lockDataDirectory() throws -> LockedDataDirectory {
         let path: String
         if let index = Int(node) {
-            path = try LocalClusterDirectory().dataDirectory(ofNode: index)
+            path = try LocalClusterDirectory().dataDirectory(ofNodeNumber: index)
         } else {
             path = node
         }
@@ -165,7 +168,7 @@ struct LockedDataDirectory {
         volume = DiskVolume(path)
         do {
             // Check before locking, because the lock creates a file and a mistyped directory must stay unchanged.
-            guard let owner = try StoredNode.owner(of: volume) else {
+            guard let owner = try StoredNode.journalOwner(of: volume) else {
                 throw CommandFailure("\(path) is not the data directory of a node: it has no file named `node`")
             }
             self.owner = owner
@@ -180,9 +183,9 @@ struct LockedDataDirectory {
         }
     }
 
-    /// Returns the records that the node could not read at startup. If a record makes the whole journal unusable,
-    /// returns one entry with the nonexistent segment 0.
-    func unreadableRecords(_ inspection: JournalInspection) -> [StoredLedgers.Unreadable] {
+    /// Returns the journal records that the node would fail to read at startup. If the whole journal is unusable,
+    /// returns a single entry whose segment number is 0, which no real segment has.
+    func unreadableRecords(given inspection: JournalInspection) -> [StoredLedgers.Unreadable] {
         guard inspection.rejection == nil, !inspection.segments.isEmpty else { return [] }
         do {
             return try StoredNode.unreadableRecords(in: volume, owner: owner)
@@ -191,9 +194,9 @@ struct LockedDataDirectory {
         }
     }
 
-    func inspect() throws -> JournalInspection {
+    func inspectJournal() throws -> JournalInspection {
         do throws(SystemError) {
-            return try JournalInspection(volume, expected: owner)
+            return try JournalInspection(volume, expectedOwner: owner)
         } catch {
             throw CommandFailure("cannot read the journal in \(path): \(error)")
         }

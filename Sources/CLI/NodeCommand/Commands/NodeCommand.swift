@@ -42,7 +42,7 @@ struct NodeCommand: AsyncParsableCommand {
         SubprocessCommand(arguments: CommandLine.arguments.dropFirst() + ["--attempt"])
     }
 
-    /// The values of the given setting flags, by setting key or alias.
+    /// The value of each setting flag that the user gave, keyed by the setting's name or alias.
     var options: [String: String] {
         let groups: [any SettingFlags] = [cluster, network, security, storage, tasks, monitoring, aliases]
         return groups.reduce(into: [:]) { all, group in all.merge(group.options) { $1 } }
@@ -54,18 +54,21 @@ struct NodeCommand: AsyncParsableCommand {
     }
 
     func run() async throws {
-        // SIGHUP means "reload", also for a node that has nothing to reload or is still starting.
+        // Ignore SIGHUP from the start. Operators send it to reload files, and it must not terminate a node that is
+        // still starting or has nothing to reload.
         if !attempt { _ = WatchedFiles.ignoreHangUp }
         let file = try config.map { path in
             do throws(SettingFile.ReadError) {
-                // `ConfigFile` reports invalid UTF-8 with its line, and ignores it in comments.
+                // Invalid UTF-8 is replaced here instead of rejected, so that `ConfigFile` can report it with a line
+                // number and ignore it in comments.
                 let bytes = TextFile.convertToUTF8(Data(try SettingFile.read(at: path)))
                 return (path: path, text: String(decoding: bytes, as: UTF8.self))
             } catch {
                 throw CommandFailure("--config: cannot read \(path): \(error)", code: error.isTooLarge ? 78 : 1)
             }
         }
-        // An attempt does not contact other nodes, and must not fail because the key file is being rewritten.
+        // An attempt subprocess does not contact other nodes, so it skips the cluster key. Otherwise it could fail
+        // while the key file is being rewritten.
         let options = attempt ? options.merging([NodeSetting.clusterKey.key: ""]) { $1 } : options
         let sources = SettingSources(options: options, environment: ProcessInfo.processInfo.environment, file: file)
         var settings: NodeSettings
@@ -75,7 +78,7 @@ struct NodeCommand: AsyncParsableCommand {
             for warning in sources.warnings { printWarning(warning) }
             throw error
         }
-        if attempt { throw ExitCode(try await NodeRunner.runAttempt(settings)) }
+        if attempt { throw ExitCode(try await NodeRunner.runAttemptAsSubprocess(settings: settings)) }
         if printConfig {
             for warning in sources.warnings { printWarning(warning) }
             return try printSettings(settings, from: sources)
@@ -83,11 +86,12 @@ struct NodeCommand: AsyncParsableCommand {
         let format = LogFormat(settings.logFormat, journalStream: ProcessInfo.processInfo.environment["JOURNAL_STREAM"])
         var warnings = sources.warnings
         let lock = try settings.configuration.resolveNameAndDirectory(warnings: &warnings)
-        try await NodeRunner(settings: settings, format: format, lock: lock).run(warnings)
+        try await NodeRunner(settings: settings, format: format, lock: lock).run(startupWarnings: warnings)
     }
 
     private func printSettings(_ settings: NodeSettings, from sources: SettingSources) throws {
-        // Scripts read this table, so in a pipe it keeps the released form: plain numbers, and a row for each former name.
+        // Scripts parse this table, so piped output keeps the format of earlier releases: numbers without units, and an
+        // extra row for each setting's former name.
         let isForScript = !json && !Terminal.output.isInteractive
         let rows = settings.displayValues.flatMap { setting, value -> [(key: String, value: String, source: String)] in
             let source = (sources.values[setting]?.origin ?? .defaultValue).description

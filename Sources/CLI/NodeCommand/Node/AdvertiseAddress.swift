@@ -18,7 +18,9 @@ enum AdvertiseAddress {
     /// - Parameters:
     ///   - sharedEndpoints: The addresses of the registry and the seeds.
     ///   - isIPv4Only: True if this node listens only on IPv4.
-    static func detect(_ sharedEndpoints: [Address], ipv4Only isIPv4Only: Bool) async throws -> String {
+    static func detectLocalAddress(routingTo sharedEndpoints: [Address], ipv4Only isIPv4Only: Bool) async throws
+        -> String
+    {
         let deadline = ContinuousClock.now + detectionTimeout
         while true {
             let candidates = localInterfaceAddresses().filter {

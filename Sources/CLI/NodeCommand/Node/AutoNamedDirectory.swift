@@ -9,8 +9,9 @@ import Foundation
 ///
 /// Several nodes may share `--data`, as the containers of one service share a volume. Each node uses a subdirectory
 /// named after itself, and locks it while running. A starting node reuses the unlocked subdirectory with the newest
-/// view, because those of nodes removed earlier are out of date and cannot bootstrap a cluster. If all are locked, the
-/// node creates a new subdirectory. Its name is random, because the node cannot know yet which names are in use.
+/// cluster configuration (view). Older subdirectories belong to removed nodes and cannot bootstrap a cluster. If all
+/// are locked, the node creates a new subdirectory. Its name is random, because the node cannot know yet which names
+/// are in use.
 struct AutoNamedDirectory {
     /// The value of `--name` that requests a generated name.
     static let automatic = "auto"
@@ -22,7 +23,9 @@ struct AutoNamedDirectory {
     /// Locks an unused data directory under `root`, or creates a new one.
     ///
     /// - Parameter warnings: Receives a message for each directory that is skipped because it is unreadable.
-    static func acquire(in root: String, of cluster: String, warnings: inout [String]) throws -> AutoNamedDirectory {
+    static func acquire(in root: String, forCluster cluster: String, warnings: inout [String]) throws
+        -> AutoNamedDirectory
+    {
         try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
         // The root is itself the data directory of a node that previously had an explicit name.
         if let lastUse = try StoredNode.lastNodeAndView(of: DiskVolume(root)) {
@@ -74,14 +77,15 @@ extension NodeConfiguration {
     /// with an explicit name.
     mutating func resolveNameAndDirectory(warnings: inout [String]) throws -> DirectoryLock? {
         guard name.rawValue == AutoNamedDirectory.automatic else {
-            // A node that is explicitly given its generated name keeps using its subdirectory.
+            // A node that once had `--name auto` may now be started with its generated name. It keeps using the
+            // subdirectory that has its data.
             let subdirectory = "\(dataDirectory)/\(name)"
             if !AutoNamedDirectory.containsNodeData(dataDirectory), AutoNamedDirectory.containsNodeData(subdirectory) {
                 setDataDirectory(to: subdirectory)
             }
             return nil
         }
-        let directory = try AutoNamedDirectory.acquire(in: dataDirectory, of: cluster, warnings: &warnings)
+        let directory = try AutoNamedDirectory.acquire(in: dataDirectory, forCluster: cluster, warnings: &warnings)
         name = directory.name
         setDataDirectory(to: directory.path)
         return directory.lock

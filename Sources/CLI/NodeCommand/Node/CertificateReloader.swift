@@ -16,8 +16,8 @@ final class CertificateReloader: Sendable {
     private let initialContents: WatchedFiles.Contents
     private let current: Mutex<(certificate: ServerCertificate, rejection: String?)>
 
-    /// Loads the certificate and key. An expired certificate is accepted here, because a node that fails to start would
-    /// also be missing from the cluster.
+    /// Loads the certificate and key. An expired certificate is accepted at startup, because failing to start would
+    /// take the node out of the cluster as well as off HTTPS.
     init(certificate: String, key: String) throws(CommandFailure) {
         let files = WatchedFiles(paths: [certificate, key])
         let pair: ServerCertificate
@@ -47,8 +47,8 @@ final class CertificateReloader: Sendable {
     }
 
     /// Reloads the certificate whenever its files change, until the task is cancelled.
-    func run(_ logger: Logger) async {
-        await files.watch(startingWith: initialContents) { readResult in
+    func reloadOnFileChanges(logger: Logger) async {
+        await files.watchForChanges(from: initialContents) { readResult in
             do {
                 let next = try validatedCertificate(from: try readResult.get())
                 current.withLock { $0 = (next, nil) }

@@ -17,26 +17,28 @@ struct NodeLifecycle {
     let logger: Logger
     let format: LogFormat
 
-    /// How long a leaving node waits for running tasks and for the handover of its ledgers. It is below the 30 seconds
-    /// after which `down` and most supervisors kill the process.
+    /// How long a leaving node waits for running tasks to finish and for other nodes to take over its tasks. It is
+    /// below the 30 seconds after which `down` and most supervisors kill the process.
     private static let shutdownTimeout = Duration.seconds(25)
-    /// The longest time for which a node that has handed everything over keeps its port open.
+    /// The maximum time for which a leaving node keeps its HTTP port open after handing over its tasks, so that a load
+    /// balancer can stop sending it requests.
     private static let loadBalancerDelay = Duration.seconds(4)
 
     func run() async throws {
         // Open the HTTP ports before joining, because a node that clients cannot reach should not join.
         try await node.start { for server in servers { _ = try await server.start() } }
-        let listener = Task { await leaveOnSignal() }
+        let listener = Task { await shutDownOnTerminationSignal() }
         defer { listener.cancel() }
         let endpointTask = Task { await endpoints.run() }
         _ = await node.waitForStopReason()
         // HTTP stays available during the handover, and reports that the node is draining.
         endpointTask.cancel()
         if node.fatalFailure == nil {
-            let served = servers.first?.servedRequests
+            let servedRequestCount = servers.first?.servedRequests
             await node.leave(within: Self.shutdownTimeout) {
-                await waitForTrafficToStop(served: served)
-                // Peers accept forwarded submissions only from members, so the port closes first.
+                await waitForTrafficToStop(servedRequestCount: servedRequestCount)
+                // Close the HTTP port before leaving the cluster, because peers accept forwarded submissions only from
+                // members.
                 for server in servers { await server.shutdown() }
             }
             await endpointTask.value
@@ -57,19 +59,19 @@ struct NodeLifecycle {
     /// A load balancer needs a few failed health checks to stop sending requests. A request that reaches the port just
     /// as it closes fails and cannot be retried, so a node with traffic keeps forwarding until that traffic ends.
     ///
-    /// - Parameter served: The number of requests served when the node began to leave.
-    private func waitForTrafficToStop(served: UInt64?) async {
-        var served = served
+    /// - Parameter servedRequestCount: The number of requests served when the node began to leave.
+    private func waitForTrafficToStop(servedRequestCount: UInt64?) async {
+        var servedRequestCount = servedRequestCount
         let deadline = ContinuousClock.now + Self.loadBalancerDelay
-        while servers.first?.servedRequests != served, ContinuousClock.now < deadline {
-            served = servers.first?.servedRequests
+        while servers.first?.servedRequests != servedRequestCount, ContinuousClock.now < deadline {
+            servedRequestCount = servers.first?.servedRequests
             try? await Task.sleep(for: .milliseconds(300))  // Dropped: a cancelled wait only closes the port sooner.
         }
     }
 
     /// Starts a graceful shutdown on the first SIGTERM or SIGINT. A second signal exits immediately, with the
     /// conventional code of 128 plus the signal number.
-    private func leaveOnSignal() async {
+    private func shutDownOnTerminationSignal() async {
         var isLeaving = false
         for await number in terminationSignals() {
             if isLeaving { _exit(128 + number) }
@@ -77,7 +79,7 @@ struct NodeLifecycle {
             logger.info(
                 "received \(number == SIGTERM ? "SIGTERM" : "SIGINT"), shutting down gracefully; send it again to exit immediately"
             )
-            node.cancelStopWait()
+            node.cancelWaitForStopReason()
         }
     }
 }

@@ -35,29 +35,29 @@ struct NodeRunner {
         logger = Logger(label: "apus.\(name)") { _ in
             NodeLogHandler(name, format: format, level: level)
         }
-        (traces, traceWarnings) = NodeTracing.make(for: name, logger)
+        (traces, traceWarnings) = NodeTracing.startIfConfigured(for: name, logger: logger)
     }
 
     /// Logs the startup warnings, and runs the node until shutdown.
     ///
     /// - Parameter warnings: Warnings from parsing the settings.
-    func run(_ warnings: [String]) async throws {
+    func run(startupWarnings warnings: [String]) async throws {
         let warnings = warnings + traceWarnings + [settings.clusterKey?.warning].compactMap(\.self)
         guard format == .json else {
             for warning in warnings { printWarning(warning) }
-            return try await run()
+            return try await assembleAndRunNode()
         }
         // With JSON logs, all output must be JSON, even if the node fails to start.
         for warning in warnings { logger.warning("\(warning)") }
         do {
-            try await run()
+            try await assembleAndRunNode()
         } catch {
             logger.critical("node failed to start", metadata: ["reason": "\(error)"])
             throw ExitCode((error as? CommandFailure)?.code ?? 1)
         }
     }
 
-    private func run() async throws {
+    private func assembleAndRunNode() async throws {
         let configuration = settings.configuration
         let files = OpenFileLimit.raiseToMaximum()
         if settings.programs != nil, files.maxPrograms < configuration.slots {
@@ -69,7 +69,7 @@ struct NodeRunner {
         let certificateReloader = try settings.httpCertificate.map {
             try CertificateReloader(certificate: $0, key: settings.httpCertificateKey ?? $0)
         }
-        let certificateTask = Task { [logger] in await certificateReloader?.run(logger) }
+        let certificateTask = Task { [logger] in await certificateReloader?.reloadOnFileChanges(logger: logger) }
         defer { certificateTask.cancel() }
         let outbound = try OutboundHTTP(policy: settings.outbound)
         let backups = BackupHandler(directory: settings.backups, client: outbound, secrets: settings.secrets)
@@ -77,10 +77,12 @@ struct NodeRunner {
         let node: Node
         do {
             node = try Node(
-                try await makeConfiguration(seeds, certificateReloader), registry: settings.redis.value,
-                handlers: Self.builtinHandlers(settings, outbound, subprocess: NodeCommand.attemptProgram) + [
-                    nested, backups,
-                ],
+                try await makeConfiguration(seeds: seeds, certificateReloader: certificateReloader),
+                registry: settings.redis.value,
+                handlers: Self.builtinHandlers(
+                    settings: settings, httpClient: outbound, subprocess: NodeCommand.attemptProgram) + [
+                        nested, backups,
+                    ],
                 lock: lock,
                 logger: logger)
             nested.attach(to: DirectAPI(service: node.service, logger: logger))
@@ -90,8 +92,8 @@ struct NodeRunner {
                 ? CommandFailure("cannot start the node: \(error)", code: 78) : error
         }
         backups.connect(to: node.service)
-        // Emails stay private even in a work directory that others may read. The `email` handler reports a failure to
-        // create the outbox.
+        // Create the outbox with owner-only access, so that emails stay private even if others can read the work
+        // directory. If this fails, the `email` handler reports the error later.
         if settings.mailServer.value == nil { mkdir(configuration.workDirectory + "/outbox", 0o700) }
         var limits = ServerSettings()
         // The normal and the read-only listener share the connection limit.
@@ -115,9 +117,12 @@ struct NodeRunner {
         }
         let endpoints = EndpointWorker(
             at: node.service, client: outbound, secrets: settings.webhookSecrets.value, logger: logger)
-        let watch = Task { [logger] in await SeedResolver(node: node, logger: logger).run(startingWith: seeds) }
+        let watch = Task { [logger] in
+            await SeedResolver(node: node, logger: logger).resolveUntilJoined(startingWith: seeds)
+        }
         defer { watch.cancel() }
-        let keys = Task { [settings] in await settings.clusterKey?.watchKeyFile(for: node, authenticator) }
+        let keys = Task { [settings] in await settings.clusterKey?.watchKeyFile(for: node, authenticator: authenticator)
+        }
         defer { keys.cancel() }
         do {
             try await NodeLifecycle(node: node, servers: servers, endpoints: endpoints, logger: logger, format: format)
@@ -132,20 +137,21 @@ struct NodeRunner {
     }
 
     private static func builtinHandlers(
-        _ settings: NodeSettings, _ outbound: OutboundHTTP, subprocess: SubprocessCommand?
+        settings: NodeSettings, httpClient outbound: OutboundHTTP, subprocess: SubprocessCommand?
     ) -> [any TaskHandler] {
-        BuiltinHandlers.makeAll(
-            http: outbound, secrets: settings.webhookSecrets.value, mail: settings.mailServer.value,
-            programs: settings.programs,
+        BuiltinHandlers.makeHandlers(
+            http: outbound, webhookSecrets: settings.webhookSecrets.value, mail: settings.mailServer.value,
+            programDirectory: settings.programs,
             secretDirectory: settings.secrets, subprocess: subprocess)
     }
 
     /// Runs the single attempt that the parent node sent to this subprocess, instead of running a node.
     ///
     /// - Returns: The exit code of the process.
-    static func runAttempt(_ settings: NodeSettings) async throws -> Int32 {
+    static func runAttemptAsSubprocess(settings: NodeSettings) async throws -> Int32 {
         await AttemptProcess.run(
-            builtinHandlers(settings, try OutboundHTTP(policy: settings.outbound), subprocess: nil))
+            builtinHandlers(
+                settings: settings, httpClient: try OutboundHTTP(policy: settings.outbound), subprocess: nil))
     }
 
     private func resolveAdvertisedHost() async throws -> String {
@@ -155,13 +161,15 @@ struct NodeRunner {
         let sharedEndpoints =
             (settings.redis.value.map { [Address(host: $0.host, port: $0.port)] } ?? [])
             + configuration.seeds.map(\.name)
-        let found = try await AdvertiseAddress.detect(sharedEndpoints, ipv4Only: configuration.peer.host == "0.0.0.0")
+        let found = try await AdvertiseAddress.detectLocalAddress(
+            routingTo: sharedEndpoints, ipv4Only: configuration.peer.host == "0.0.0.0")
         logger.info("detected the address to advertise", metadata: ["host": "\(found)"])
         return found
     }
 
-    /// Completes the node's configuration with resolved addresses and with the state that this process provides.
-    private func makeConfiguration(_ seeds: [Seed], _ certificateReloader: CertificateReloader?) async throws
+    /// Returns the node's configuration, completed with the resolved addresses, the cluster keys, and this process's
+    /// hooks for logging, certificates and tracing.
+    private func makeConfiguration(seeds: [Seed], certificateReloader: CertificateReloader?) async throws
         -> NodeConfiguration
     {
         var configuration = settings.configuration
@@ -172,7 +180,7 @@ struct NodeRunner {
         configuration.logLevel = logLevel
         if let certificateReloader { configuration.certificate = { certificateReloader.state } }
         configuration.logLoss = { StandardError.shared.loss }
-        configuration.onTaskFinished = traces?.export
+        configuration.onTaskFinished = traces?.exportTrace
         return configuration
     }
 }

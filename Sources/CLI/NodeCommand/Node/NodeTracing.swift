@@ -17,7 +17,7 @@ struct NodeTracing {
     /// Starts the exporter that the environment configures.
     ///
     /// - Returns: The instance, or nil if tracing is off, and warnings about invalid trace settings.
-    static func make(for node: NodeName, _ logger: Logger) -> (NodeTracing?, warnings: [String]) {
+    static func startIfConfigured(for node: NodeName, logger: Logger) -> (NodeTracing?, warnings: [String]) {
         var warnings: [String] = []
         guard let settings = TraceSettings(ProcessInfo.processInfo.environment, warnings: &warnings) else {
             return (nil, warnings)
@@ -37,7 +37,7 @@ struct NodeTracing {
         exporter.start()
     }
 
-    @Sendable func export(_ record: TaskRecord, at now: Timestamp) { exporter.enqueue(record, at: now) }
+    @Sendable func exportTrace(of record: TaskRecord, at now: Timestamp) { exporter.enqueue(record, at: now) }
 
     func shutdown() async {
         await exporter.flushAndStop(within: Self.flushTimeout)

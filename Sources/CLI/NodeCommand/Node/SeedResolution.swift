@@ -8,7 +8,8 @@ import Logging
 extension Seed {
     /// Resolves the seed's host name, blocking the calling thread.
     init(resolving name: Address) {
-        self.init(name: name, addresses: numericHosts(of: name.host).map { Address(host: $0, port: name.port) })
+        self.init(
+            name: name, addresses: resolveIPAddresses(ofHost: name.host).map { Address(host: $0, port: name.port) })
     }
 }
 
@@ -20,7 +21,7 @@ struct SeedResolver {
 
     private static let interval = Duration.seconds(1)
 
-    func run(startingWith initialSeeds: [Seed]) async {
+    func resolveUntilJoined(startingWith initialSeeds: [Seed]) async {
         guard initialSeeds.contains(where: { !isNumericHost($0.name.host) }) else { return }
         for seed in initialSeeds where seed.addresses.isEmpty {
             logger.warning("cannot resolve seed \(seed.name) yet; retrying")
@@ -41,7 +42,7 @@ struct SeedResolver {
 }
 
 /// Resolves a host name to IP addresses. Returns an empty array if the name is unknown.
-private func numericHosts(of name: String) -> [String] {
+private func resolveIPAddresses(ofHost name: String) -> [String] {
     if isNumericHost(name) { return [name] }
     var hints = addrinfo()
     hints.ai_socktype = Int32(SOCK_DGRAM.rawValue)

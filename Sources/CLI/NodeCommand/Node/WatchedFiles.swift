@@ -16,8 +16,8 @@ struct WatchedFiles: Sendable {
 
     static let maxFileBytes = SettingFile.maxBytes
 
-    /// Ignores SIGHUP, once per process. Dispatch installs a handler for the first source of a signal, and a later
-    /// `signal` call would remove it for all sources.
+    /// Makes the process ignore SIGHUP, on first access only. Dispatch installs its own handler when the first signal
+    /// source is created, and calling `signal` again would remove that handler for all sources.
     static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
 
     let paths: [String]
@@ -48,7 +48,7 @@ struct WatchedFiles: Sendable {
     ///   - initialContents: The contents that were applied at startup.
     ///   - apply: Returns whether it accepted the contents. If not, it is called again after the next read even without
     ///     a change, because a certificate can become valid over time.
-    func watch(startingWith initialContents: Contents, _ apply: (Result<Contents, Unreadable>) async -> Bool) async {
+    func watchForChanges(from initialContents: Contents, apply: (Result<Contents, Unreadable>) async -> Bool) async {
         _ = Self.ignoreHangUp
         guard !paths.contains(where: { Self.fileType(of: $0) == S_IFIFO }) else { return }
         var applied: Contents? = initialContents

@@ -10,8 +10,8 @@ struct ClusterKeySetting: Sendable {
     /// The key file. Nil if the setting contains the keys themselves, in which case changing them requires a restart.
     var file: String?
 
-    /// A warning if the key file is world-readable. This is not an error, because container runtimes choose the mode of
-    /// mounted secrets.
+    /// A warning if the key file is world-readable, and nil otherwise. This is not an error, because container runtimes
+    /// choose the permissions of mounted secrets.
     var warning: String? {
         var status = stat()
         guard let file, stat(file, &status) == 0, status.st_mode & S_IROTH != 0 else { return nil }
@@ -20,9 +20,9 @@ struct ClusterKeySetting: Sendable {
 
     /// Passes changes of the key file to the node until the task is cancelled. An invalid file leaves the keys
     /// unchanged.
-    func watchKeyFile(for node: Node, _ authenticator: TokenAuthenticator) async {
+    func watchKeyFile(for node: Node, authenticator: TokenAuthenticator) async {
         guard let file else { return }
-        await WatchedFiles(paths: [file]).watch(startingWith: []) { readResult in
+        await WatchedFiles(paths: [file]).watchForChanges(from: []) { readResult in
             let keys = Result { () throws(KeyRing.Invalid) in
                 switch readResult {
                 case .success(let contents): return try KeyRing(content: contents[0])
@@ -30,7 +30,7 @@ struct ClusterKeySetting: Sendable {
                 }
             }
             if case .success(let ring) = keys { authenticator.setRootTokens(ring.rootTokens) }
-            node.setKeys(keys)
+            node.setClusterKeys(keys)
             return true
         }
     }

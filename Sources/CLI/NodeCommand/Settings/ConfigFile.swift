@@ -39,10 +39,11 @@ enum ConfigFile {
         if key.hasPrefix("[") { throw SyntaxError("sections are not supported; remove `\(key)`") }
         guard let equals else { throw SyntaxError("expected `key = value`, found `\(content)`") }
         let setting = try setting(named: key)
-        let rest = content[content.index(after: equals)...]
+        let textAfterEquals = content[content.index(after: equals)...]
         return Entry(
-            setting: setting, key: key.replacing("_", with: "-"), value: try parseValue(of: setting, in: rest),
-            literal: rest.trimmed)
+            setting: setting, key: key.replacing("_", with: "-"),
+            value: try parseValue(of: setting, in: textAfterEquals),
+            literal: textAfterEquals.trimmed)
     }
 
     /// Looks up a setting by key. Keys may be written with `_` for `-`.
@@ -52,11 +53,13 @@ enum ConfigFile {
         if let setting = NodeSetting(key: plain) {
             throw SyntaxError("`\(key)` is not a valid key in a configuration file; write `\(setting.key) = VALUE`")
         }
-        throw SyntaxError("unknown setting `\(key)`" + SettingSources.spellingHint(key, among: NodeSetting.allKeys))
+        throw SyntaxError(
+            "unknown setting `\(key)`" + SettingSources.spellingHint(for: key, among: NodeSetting.allKeys))
     }
 
-    private static func parseValue(of setting: NodeSetting, in rest: Substring) throws(SyntaxError) -> String {
-        let text = rest.trimmed
+    private static func parseValue(of setting: NodeSetting, in textAfterEquals: Substring) throws(SyntaxError) -> String
+    {
+        let text = textAfterEquals.trimmed
         if let quote = text.first, quote == "\"" || quote == "'" {
             guard let end = text.dropFirst().firstIndex(of: quote) else {
                 throw SyntaxError("the value of `\(setting.key)` has no closing quote (\(quote))")
@@ -67,17 +70,20 @@ enum ConfigFile {
             }
             let value = String(text[..<end].dropFirst())
             try rejectInvisibleCharacters(value, allowsFormatting: quote == "'")
-            if quote == "\"" { try rejectVariables(value, of: setting) }
+            if quote == "\"" { try rejectVariableReferences(in: value, of: setting) }
             return value
         }
-        let value = rest[..<(rest.firstRange(of: /\s[#;]/)?.lowerBound ?? rest.endIndex)].trimmed
+        let value = textAfterEquals[
+            ..<(textAfterEquals.firstRange(of: /\s[#;]/)?.lowerBound ?? textAfterEquals.endIndex)
+        ].trimmed
         try rejectInvisibleCharacters(value)
         if let first = value.first, "“”„‘’‚«»`´".contains(first) {
             throw SyntaxError(
                 "the value of `\(setting.key)` begins with the typographic quote \(first); use \" or no quotes")
         }
-        try rejectVariables(value, of: setting)
-        // A node creates these directories, so nothing else would reveal a wrong path.
+        try rejectVariableReferences(in: value, of: setting)
+        // Reject paths that look like a syntax mistake. The node would simply create a directory with the wrong name,
+        // so the mistake would go unnoticed.
         if setting.isCreatedDirectory,
             let mistake = value.firstRange(of: /^[#;=>:\[{<]|[,;#\\"'“”‘’]$|[#;]\s|\s(\/\/|--|=|\(.*\)$)|\s\S+=|[^\S ]/)
         {
@@ -92,7 +98,7 @@ enum ConfigFile {
         return value
     }
 
-    private static func rejectVariables(_ value: String, of setting: NodeSetting) throws(SyntaxError) {
+    private static func rejectVariableReferences(in value: String, of setting: NodeSetting) throws(SyntaxError) {
         guard setting.isPath, !value.contains("://"), let variable = value.firstRange(of: /\$[{(]?\w+[})]?|%\w+%|^%\w/)
         else { return }
         throw SyntaxError(

@@ -9,7 +9,8 @@ import ArgumentParser
 protocol SettingFlags: ParsableArguments {}
 
 extension SettingFlags {
-    /// The values of the given flags, by setting key or alias. Reflection finds them, so a new option needs no other code.
+    /// The value of each flag that the user gave, keyed by the setting's name or alias. The flags are found by
+    /// reflection, so a new option needs no extra code here.
     var options: [String: String] {
         var options: [String: String] = [:]
         for case (let label?, let option as Option<String?>) in Mirror(reflecting: self).children {
@@ -294,7 +295,8 @@ struct MonitoringFlags: SettingFlags {
     var grafana: String?
 }
 
-/// The former names of settings. They are separate options so that conflicting values can be detected.
+/// Flags for the former names of settings. They are separate options, so that a conflict between a setting and its
+/// alias can be detected.
 struct AliasFlags: SettingFlags {
     @Option(help: NodeSetting.redis.aliasHelp)
     var registry: String?

@@ -64,7 +64,8 @@ extension NodeSetting {
 
     static let clusterKey = NodeSetting("cluster-key", \.clusterKey, .clusterKey, default: nil)
     static let tokens = NodeSetting(
-        "tokens", \.configuration.alwaysRequiresTokens, .booleanFormat(off: "auto", on: "required"), default: false)
+        "tokens", \.configuration.alwaysRequiresTokens, .booleanFormat(falseKeyword: "auto", trueKeyword: "required"),
+        default: false)
     static let trustedNetwork = NodeSetting(
         "trusted-network", alias: "open", \.configuration.isTrustedNetwork, .yesOrNo, default: false)
     static let httpCertificate = NodeSetting("http-certificate", \.httpCertificate, .certificatePath, default: nil)

@@ -9,13 +9,14 @@ struct NodeSetting: NamedSetting, Sendable {
 
     let key: String
     let alias: String?
-    /// Nil if the value is never a path.
+    /// The kind of path that the setting holds. Nil if the value is never a path.
     let pathKind: SettingPathKind?
     /// Parses the input and stores the value in the reader's settings. Stores the default if the input is nil or invalid.
     let read: @Sendable (SettingInput?, inout SettingReader) -> Void
     /// Returns the stored value in input syntax, without secrets. Nil if there is no value.
     let display: @Sendable (NodeSettings) -> String?
-    /// Returns the stored value as a number without a unit. Nil unless `display` adds a unit.
+    /// Returns the stored value as a number without a unit suffix. Returns nil for settings that are not shown with a
+    /// unit.
     let plainNumber: @Sendable (NodeSettings) -> String?
 
     /// Declares a setting with a constant default.
@@ -46,8 +47,8 @@ struct NodeSetting: NamedSetting, Sendable {
     var isCreatedDirectory: Bool { pathKind == .createdDirectory }
 
     /// Returns the message for a secret that was passed as a flag. The message does not quote the secret.
-    func secretInFlagMessage(_ secret: String, at origin: SettingOrigin) -> String {
-        "\(origin): \(secret) on the command line is visible to every user of this machine; put the value in a file and "
+    func secretInFlagMessage(secretKind: String, origin: SettingOrigin) -> String {
+        "\(origin): \(secretKind) on the command line is visible to every user of this machine; put the value in a file and "
             + "pass its path, or set \(environmentName)"
     }
 }

@@ -9,8 +9,8 @@ import Logging
 /// The validated settings of `apus node`: the node's own configuration, and the settings of the servers, handlers and
 /// log that `NodeRunner` builds around it. `NodeSetting+Table.swift` gives the names, ranges and defaults.
 struct NodeSettings: Sendable {
-    /// The node's configuration as the operator gave it. At startup, `resolveNameAndDirectory` resolves the name `auto`,
-    /// and `NodeRunner` resolves the seeds and the advertised host `auto`.
+    /// The node's configuration as the operator gave it. The seeds and any `auto` values, for the name or the
+    /// advertised host, are resolved later during startup.
     var configuration: NodeConfiguration
     /// The certificate file for HTTPS on both client listeners. Nil if clients use plain HTTP.
     var httpCertificate: String?
@@ -44,7 +44,7 @@ extension NodeSettings {
     /// problem.
     init(_ sources: SettingSources, processors: Int) throws(SettingsError) {
         var reader = SettingReader(sources, processors: processors)
-        self = try reader.readAll()
+        self = try reader.parseAllSettings()
     }
 
     static var defaultName: NodeName {
@@ -66,7 +66,7 @@ extension NodeSettings {
 }
 
 extension NodeSettings: NodeSettingsValidator {
-    static func releasedSettings(from options: [String: String]) throws(SettingsError) -> [String: String] {
+    static func backwardCompatibleSettings(from options: [String: String]) throws(SettingsError) -> [String: String] {
         let sources = SettingSources(options: options)
         let settings = try NodeSettings(sources, processors: 1)
         return Dictionary(

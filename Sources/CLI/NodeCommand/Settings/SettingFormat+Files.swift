@@ -11,12 +11,13 @@ import Foundation
 
 /// A confidential value that a setting contains either directly or in a file.
 struct ValueOrFile<Value: Sendable & CustomStringConvertible>: Sendable {
-    /// Nil if the setting is not given or is invalid.
+    /// The parsed value. Nil if the setting is not given or is invalid.
     var value: Value?
     /// The file that contains the value. Nil unless the setting names a file.
     var file: String?
 
-    /// The file, or else the value's description, which must omit its secrets.
+    /// The text that `--print-config` shows: the file's path, or else the value's description, which must omit secrets.
+    /// Nil if the setting is not given.
     var displayText: String? { file ?? value?.description }
 }
 
@@ -50,7 +51,8 @@ extension SettingFormat<String?> {
         ).optional
     }
 
-    /// The path of a PEM file. The node loads the file later, and its attempt subprocesses never do.
+    /// The format of a PEM file's path. Parsing does not read the file: the node loads it later, and its attempt
+    /// subprocesses never need it.
     static var certificatePath: Self {
         SettingFormat<String>(
             pathKind: .existing,
@@ -62,7 +64,7 @@ extension SettingFormat<String?> {
         ).optional
     }
 
-    /// The path of a PEM file that is valid only together with `http-certificate`.
+    /// The format of a private key file's path. The setting is an error unless `http-certificate` is also given.
     static var certificateKeyPath: Self {
         var format = certificatePath
         format.parse = { input, reader in
@@ -82,7 +84,8 @@ extension SettingFormat<SecretDirectory?> {
         SettingFormat<SecretDirectory>(
             pathKind: .existing,
             parse: { input, reader in
-                guard !input.text.isEmpty, reader.checkOutsideWorkDirectory(input.text, of: input.setting) else {
+                guard !input.text.isEmpty, reader.validateIsOutsideWorkDirectory(input.text, setting: input.setting)
+                else {
                     return nil
                 }
                 do throws(SecretDirectory.Invalid) {
@@ -97,7 +100,8 @@ extension SettingFormat<SecretDirectory?> {
 }
 
 extension SettingFormat<ClusterKeySetting?> {
-    /// The path of a key file, or the keys themselves unless given as a flag.
+    /// The format of the cluster key: the path of a key file, or the keys themselves. Literal keys are rejected on the
+    /// command line, where other users could see them.
     static var clusterKey: Self {
         SettingFormat<ClusterKeySetting>(
             pathKind: .existing,
@@ -105,11 +109,11 @@ extension SettingFormat<ClusterKeySetting?> {
                 guard !input.text.isEmpty else { return nil }
                 let file = KeyRing.containsLiteralKeys(setting: input.text) ? nil : input.text
                 if file == nil, input.isFlag {
-                    reader.addProblem(input.setting.secretInFlagMessage("a key", at: input.origin))
+                    reader.addProblem(input.setting.secretInFlagMessage(secretKind: "a key", origin: input.origin))
                     return nil
                 }
                 do throws(KeyRing.Invalid) {
-                    return ClusterKeySetting(keys: try KeyRing.read(setting: input.text), file: file)
+                    return ClusterKeySetting(keys: try KeyRing.load(fromPathOrKeys: input.text), file: file)
                 } catch {
                     reader.addProblem("\(input.origin): \(file.map { "`\($0)`" } ?? "the value") \(error)")
                     return nil
@@ -146,7 +150,8 @@ extension SettingFormat<ValueOrFile<RedisURL>> {
 }
 
 extension SettingFormat<ValueOrFile<WebhookSecrets>> {
-    /// The path of a file with signing secrets, or the secrets themselves unless given as a flag.
+    /// The format of the webhook signing secrets: the path of a file, or the secrets themselves. Literal secrets are
+    /// rejected on the command line, where other users could see them.
     static var webhookSecrets: Self {
         Self(
             pathKind: .existing,
@@ -154,11 +159,12 @@ extension SettingFormat<ValueOrFile<WebhookSecrets>> {
                 guard !input.text.isEmpty else { return nil }
                 let file = input.text.hasPrefix(WebhookSecrets.prefix) ? nil : input.text
                 if file == nil, input.isFlag {
-                    reader.addProblem(input.setting.secretInFlagMessage("a secret", at: input.origin))
+                    reader.addProblem(input.setting.secretInFlagMessage(secretKind: "a secret", origin: input.origin))
                     return nil
                 }
                 let expected = "a file with one secret (whsec_...) per line"
-                guard let text = file == nil ? input.text : reader.readFile(input, expected: expected) else {
+                guard let text = file == nil ? input.text : reader.readFile(namedBy: input, expectedFormat: expected)
+                else {
                     return ValueOrFile(file: file)
                 }
                 do throws(WebhookSecrets.Invalid) {
@@ -180,13 +186,15 @@ extension SettingFormat<ValueOrFile<MailServer>> {
                 guard !input.text.isEmpty else { return nil }
                 let file = input.text.hasPrefix("smtp:") || input.text.hasPrefix("smtps:") ? nil : input.text
                 let expected = "smtp://HOST:PORT, or a file that contains the URL"
-                guard let text = file == nil ? input.text : reader.readFile(input, expected: expected) else {
+                guard let text = file == nil ? input.text : reader.readFile(namedBy: input, expectedFormat: expected)
+                else {
                     return ValueOrFile(file: file)
                 }
                 do throws(MailServer.Invalid) {
                     let server = try MailServer(text)
                     if file == nil, server.hasPassword, input.isFlag {
-                        reader.addProblem(input.setting.secretInFlagMessage("a password", at: input.origin))
+                        reader.addProblem(
+                            input.setting.secretInFlagMessage(secretKind: "a password", origin: input.origin))
                     }
                     if let certificates = server.unreadableCertificates {
                         reader.addProblem("\(input.origin): cannot read the `ca` file `\(certificates)`")

@@ -6,13 +6,13 @@ import ApusPrimitives
 
 /// The syntax of a setting's value: how it is parsed, and how `--print-config` shows it.
 struct SettingFormat<Value: Sendable>: Sendable {
-    /// Nil if the value is never a path.
+    /// The kind of path that the value is. Nil if the value is never a path.
     var pathKind: SettingPathKind?
     /// Parses the input, and reports any problems to the reader. Returns nil if the setting's default applies instead.
     var parse: @Sendable (SettingInput, inout SettingReader) -> Value?
     /// Returns the value in input syntax, without secrets. Nil if there is no value.
     var display: @Sendable (Value) -> String?
-    /// Returns the value as a number without a unit. Nil unless `display` adds a unit.
+    /// A function that formats the value as a number without a unit suffix. Nil for formats that do not show a unit.
     var plainNumber: (@Sendable (Value) -> String)?
 }
 
@@ -32,7 +32,9 @@ extension SettingFormat {
         expected: String, parse: @escaping @Sendable (String) -> Value?,
         display: @escaping @Sendable (Value) -> String? = { "\($0)" }
     ) {
-        self.init(parse: { input, reader in reader.parse(input, expected: expected, with: parse) }, display: display)
+        self.init(
+            parse: { input, reader in reader.parseOrReportProblem(input, expectedFormat: expected, with: parse) },
+            display: display)
     }
 
     /// Creates a format with a fixed set of values. The error for any other value suggests the closest choice.
@@ -43,11 +45,12 @@ extension SettingFormat {
         self.init(
             parse: { input, reader in
                 let hint = nearestName(to: input.text, among: choices).map { "; did you mean `\($0)`?" } ?? ""
-                return reader.parse(input, expected: "one of \(choices.joined(separator: ", "))" + hint, with: parse)
+                return reader.parseOrReportProblem(
+                    input, expectedFormat: "one of \(choices.joined(separator: ", "))" + hint, with: parse)
             }, display: display)
     }
 
-    /// The same format for a field that is nil by default.
+    /// This format adapted to an optional field, for a setting whose default is nil.
     var optional: SettingFormat<Value?> {
         SettingFormat<Value?>(
             pathKind: pathKind, parse: { input, reader in parse(input, &reader).map(Optional.some) },
@@ -56,7 +59,7 @@ extension SettingFormat {
 
     /// Returns the format of a comma-separated list. An empty string is an empty list.
     static func listFormat<Element>(
-        of expected: String, parse: @escaping @Sendable (String) -> Element?,
+        elementDescription expected: String, parse: @escaping @Sendable (String) -> Element?,
         display: @escaping @Sendable (Element) -> String = { "\($0)" }
     ) -> Self where Value == [Element] {
         Self(
@@ -79,7 +82,9 @@ extension SettingFormat where Value: BinaryInteger {
         Self(
             parse: { input, reader in
                 let range = makeRange(reader.settings)
-                return reader.parse(input, expected: "a number from \(range.lowerBound) to \(range.upperBound)") {
+                return reader.parseOrReportProblem(
+                    input, expectedFormat: "a number from \(range.lowerBound) to \(range.upperBound)"
+                ) {
                     Int($0).flatMap { range.contains($0) ? Value($0) : nil }
                 }
             }, display: { String($0) })
@@ -127,13 +132,15 @@ extension SettingFormat<Bool> {
     }
 
     /// Returns the format of a choice between two named modes.
-    static func booleanFormat(off: String, on: String) -> Self {
-        Self(choices: [off, on], parse: { [off: false, on: true][$0] }, display: { $0 ? on : off })
+    static func booleanFormat(falseKeyword: String, trueKeyword: String) -> Self {
+        Self(
+            choices: [falseKeyword, trueKeyword], parse: { [falseKeyword: false, trueKeyword: true][$0] },
+            display: { $0 ? trueKeyword : falseKeyword })
     }
 }
 
 extension SettingFormat where Value: RawRepresentable<String> & CaseIterable {
-    /// The raw value of one of the enum's cases.
+    /// The format of an enum setting, whose text is the raw value of one of the cases.
     static var choice: Self {
         Self(choices: Value.allCases.map(\.rawValue), parse: { Value(rawValue: $0) }, display: { $0.rawValue })
     }
@@ -161,7 +168,8 @@ extension SettingFormat<String> {
 
 extension SettingFormat<[String]> {
     static var queueNames: Self {
-        let names = listFormat(of: "queue names (\(nameRule))", parse: { NodeName.isValid($0) ? $0 : nil })
+        let names = listFormat(
+            elementDescription: "queue names (\(nameRule))", parse: { NodeName.isValid($0) ? $0 : nil })
         return Self(
             parse: { input, reader in
                 guard let queues = names.parse(input, &reader) else { return nil }
@@ -178,7 +186,7 @@ extension SettingFormat<[String]> {
 // MARK: Addresses
 
 extension SettingFormat<Address> {
-    /// `localhost` or an IP address, and a port.
+    /// The format of a listen address: `localhost` or an IP address, followed by a port.
     static var listenAddress: Self {
         Self(
             expected: "IP:PORT, such as 127.0.0.1:8000 or [::1]:8000",
@@ -202,7 +210,7 @@ extension SettingFormat<[Seed]> {
     /// Gossip addresses, whose hosts may be DNS names. `NodeRunner` resolves them.
     static var seeds: Self {
         listFormat(
-            of: "HOST:PORT addresses",
+            elementDescription: "HOST:PORT addresses",
             parse: { Address($0).flatMap { $0.port > 0 ? Seed(name: $0, addresses: []) : nil } },
             display: { $0.name.description })
     }
@@ -210,7 +218,8 @@ extension SettingFormat<[Seed]> {
 
 extension SettingFormat<[WebOrigin]> {
     static var webOrigins: Self {
-        listFormat(of: "URLs in the form https://HOST[:PORT] or http://HOST[:PORT]", parse: { WebOrigin($0) })
+        listFormat(
+            elementDescription: "URLs in the form https://HOST[:PORT] or http://HOST[:PORT]", parse: { WebOrigin($0) })
     }
 }
 

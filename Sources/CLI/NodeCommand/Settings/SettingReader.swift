@@ -33,14 +33,14 @@ struct SettingReader {
     }
 
     /// Parses every setting, and then checks the rules that involve several settings.
-    mutating func readAll() throws(SettingsError) -> NodeSettings {
+    mutating func parseAllSettings() throws(SettingsError) -> NodeSettings {
         for setting in NodeSetting.parsingOrder {
             let input = sources.values[setting].map { SettingInput(setting: setting, text: $0.text, origin: $0.origin) }
             setting.read(input, &self)
         }
-        checkConfidentialPaths()
-        checkListenAddresses()
-        checkAdvertisedHost()
+        reportConfidentialFilesInWorkDirectory()
+        reportDuplicateListenAddresses()
+        reportWildcardAdvertisedHost()
         guard problems.isEmpty else { throw SettingsError(problems: problems) }
         return settings
     }
@@ -50,30 +50,33 @@ struct SettingReader {
     mutating func addProblem(_ problem: String) { problems.append(problem) }
 
     /// Parses the input. If `parser` returns nil, reports the value as invalid and returns nil.
-    mutating func parse<Value>(_ input: SettingInput, expected: String, with parser: (String) -> Value?) -> Value? {
+    mutating func parseOrReportProblem<Value>(
+        _ input: SettingInput, expectedFormat: String, with parser: (String) -> Value?
+    ) -> Value? {
         if let value = parser(input.text) { return value }
-        // A flag or a variable names the setting, but a line number does not.
+        // For a value from the configuration file, add the setting's name, because the origin is only a file and line
+        // number.
         let name = if case .file = input.origin { " for `\(input.setting.key)`" } else { "" }
-        addProblem("\(input.origin): invalid value `\(input.text)`\(name); expected \(expected)")
+        addProblem("\(input.origin): invalid value `\(input.text)`\(name); expected \(expectedFormat)")
         return nil
     }
 
     /// Reads the file that a setting names. Reports a problem and returns nil if the file is unreadable.
-    mutating func readFile(_ input: SettingInput, expected: String) -> String? {
+    mutating func readFile(namedBy input: SettingInput, expectedFormat: String) -> String? {
         do throws(SettingFile.ReadError) {
             return String(decoding: try SettingFile.read(at: input.text), as: UTF8.self)
         } catch {
-            addProblem("\(input.origin): cannot read `\(input.text)` (\(error)); expected \(expected)")
+            addProblem("\(input.origin): cannot read `\(input.text)` (\(error)); expected \(expectedFormat)")
             return nil
         }
     }
 
     /// Reports a problem and returns false if the confidential file at `path` is inside the work directory.
-    @discardableResult mutating func checkOutsideWorkDirectory(_ path: String?, of setting: NodeSetting) -> Bool {
-        checkOutsideWorkDirectory(path, from: sources.values[setting]?.origin.description ?? setting.flag)
+    @discardableResult mutating func validateIsOutsideWorkDirectory(_ path: String?, setting: NodeSetting) -> Bool {
+        validateIsOutsideWorkDirectory(path, origin: sources.values[setting]?.origin.description ?? setting.flag)
     }
 
-    @discardableResult private mutating func checkOutsideWorkDirectory(_ path: String?, from origin: String) -> Bool {
+    @discardableResult private mutating func validateIsOutsideWorkDirectory(_ path: String?, origin: String) -> Bool {
         let work = settings.configuration.workDirectory
         guard let path, Self.resolvedComponents(path).starts(with: Self.resolvedComponents(work)) else { return true }
         addProblem(
@@ -99,7 +102,7 @@ struct SettingReader {
     private func isSet(_ setting: NodeSetting) -> Bool { sources.values[setting] != nil }
 
     /// Checks that no confidential file is in the work directory, where any task could read it.
-    private mutating func checkConfidentialPaths() {
+    private mutating func reportConfidentialFilesInWorkDirectory() {
         let paths: [(NodeSetting, String?)] = [
             (.clusterKey, settings.clusterKey?.file),
             (.httpCertificateKey, settings.httpCertificateKey),
@@ -111,12 +114,12 @@ struct SettingReader {
             (.data, settings.configuration.dataDirectory),
             (.backups, isSet(.backups) ? settings.backups : nil),
         ]
-        for (setting, path) in paths { checkOutsideWorkDirectory(path, of: setting) }
-        checkOutsideWorkDirectory(sources.configPath, from: "--config")
+        for (setting, path) in paths { validateIsOutsideWorkDirectory(path, setting: setting) }
+        validateIsOutsideWorkDirectory(sources.configPath, origin: "--config")
     }
 
     /// Checks that the TCP listeners have different addresses.
-    private mutating func checkListenAddresses() {
+    private mutating func reportDuplicateListenAddresses() {
         let node = settings.configuration
         let listeners: [(NodeSetting, Address?)] = [
             (.http, node.http), (.readOnly, node.readOnlyHTTP), (.peer, node.peer),
@@ -128,7 +131,7 @@ struct SettingReader {
     }
 
     /// Checks that other nodes are not given a wildcard address to connect to.
-    private mutating func checkAdvertisedHost() {
+    private mutating func reportWildcardAdvertisedHost() {
         let node = settings.configuration
         if isSet(.advertise) {
             guard node.advertise == "0.0.0.0" || node.advertise == "::" else { return }

@@ -30,27 +30,29 @@ struct SettingSources: Sendable {
         readEnvironment(environment)
         for setting in NodeSetting.all {
             if let alias = setting.alias, let text = options[alias] {
-                set(setting, to: text, from: .flag(setting.releasedFlag))
+                recordValue(of: setting, text: text, from: .flag(setting.releasedFlag))
             }
-            if let text = options[setting.key] { set(setting, to: text, from: .flag(setting.flag)) }
+            if let text = options[setting.key] { recordValue(of: setting, text: text, from: .flag(setting.flag)) }
         }
         for setting in NodeSetting.all where setting.isPath {
             guard let (text, origin) = values[setting] else { continue }
-            let path = expandingHome(in: text, from: origin, home: environment["HOME"])
+            let path = expandingTilde(in: text, from: origin, homeDirectory: environment["HOME"])
             values[setting]?.text = path
             var literal = text
             if case .file = origin { literal = entries.first { $0.setting == setting }?.literal ?? text }
-            if literal != path { checkForLegacyMisnamedDirectory(literal, insteadOf: path, of: setting, from: origin) }
+            if literal != path {
+                reportLegacyDirectory(atLiteralPath: literal, resolvedPath: path, setting: setting, origin: origin)
+            }
         }
-        // Dropped: `SettingFormat.redisURL` reports an invalid URL.
+        // Dropped: the URL parse error, because `SettingFormat.redisURL` reports it when the setting is parsed.
         if let redis = values[.redis], case .flag = redis.origin, (try? RedisURL(redis.text))?.password != nil {
-            warnings.append(NodeSetting.redis.secretInFlagMessage("a password", at: redis.origin))
+            warnings.append(NodeSetting.redis.secretInFlagMessage(secretKind: "a password", origin: redis.origin))
         }
     }
 
     /// Records a value. Sources are read in ascending precedence, so the value replaces one from an earlier source.
     /// Within one source, a setting and its alias must agree.
-    private mutating func set(_ setting: NodeSetting, to text: String, from origin: SettingOrigin) {
+    private mutating func recordValue(of setting: NodeSetting, text: String, from origin: SettingOrigin) {
         if let earlier = values[setting], earlier.origin.isSameSource(as: origin), earlier.text != text {
             // The values are not quoted, since they may be secrets.
             problems.append(
@@ -62,7 +64,7 @@ struct SettingSources: Sendable {
 
     private mutating func readConfigFile(_ text: String, path: String) -> [ConfigFile.Entry] {
         var entries: [ConfigFile.Entry] = []
-        var lineNumbers: [String: Int] = [:]  // Bound: one entry per setting name.
+        var lineNumbers: [String: Int] = [:]  // Bound: at most one entry per setting name or alias.
         for (index, line) in text.fileLines.enumerated() {
             let origin = SettingOrigin.file(path: path, line: index + 1)
             do {
@@ -72,7 +74,7 @@ struct SettingSources: Sendable {
                     continue
                 }
                 lineNumbers[entry.key] = index + 1
-                set(entry.setting, to: entry.value, from: origin)
+                recordValue(of: entry.setting, text: entry.value, from: origin)
                 entries.append(entry)
             } catch {
                 problems.append("\(origin): \(error)")
@@ -81,14 +83,15 @@ struct SettingSources: Sendable {
         return entries
     }
 
-    /// Expands a leading `~`. Flags and variables need this too, because no shell expands `--data=~/apus` or the
-    /// environment of a service.
-    private mutating func expandingHome(in path: String, from origin: SettingOrigin, home: String?) -> String {
+    /// Expands a leading `~` to the home directory. This applies to flags and environment variables as well as the
+    /// file, because no shell expands `--data=~/apus` or the environment of a service.
+    private mutating func expandingTilde(in path: String, from origin: SettingOrigin, homeDirectory: String?) -> String
+    {
         guard path.hasPrefix("~") else { return path }
         if path != "~", !path.hasPrefix("~/") {
             problems.append("\(origin): only `~/` is expanded, not `~USER`; write the full path")
-        } else if let home, !home.isEmpty {
-            return home + path.dropFirst()
+        } else if let homeDirectory, !homeDirectory.isEmpty {
+            return homeDirectory + path.dropFirst()
         } else {
             problems.append("\(origin): cannot expand `~` because HOME is not set; write the full path")
         }
@@ -97,8 +100,8 @@ struct SettingSources: Sendable {
 
     /// Checks for a directory that Apus 1.2 created by treating comments, quotes or `~` as part of the path. A node
     /// must not silently abandon the data stored there.
-    private mutating func checkForLegacyMisnamedDirectory(
-        _ literal: String, insteadOf path: String, of setting: NodeSetting, from origin: SettingOrigin
+    private mutating func reportLegacyDirectory(
+        atLiteralPath literal: String, resolvedPath path: String, setting: NodeSetting, origin: SettingOrigin
     ) {
         let files = FileManager.default
         guard setting.isCreatedDirectory, files.fileExists(atPath: literal) else { return }
@@ -110,7 +113,7 @@ struct SettingSources: Sendable {
             return warnings.append(advice + "; move its files to the new path and delete it")
         }
         // Nodes named `auto` store their data in subdirectories.
-        // Dropped: if the directory cannot be listed, only the directory itself is checked.
+        // Dropped: the error from listing the directory, because the directory itself is still checked.
         let children = ((try? files.contentsOfDirectory(atPath: literal)) ?? []).map { "\(literal)/\($0)" }
         guard ([literal] + children).contains(where: AutoNamedDirectory.containsNodeData) else { return }
         problems.append(
@@ -122,32 +125,33 @@ struct SettingSources: Sendable {
         for name in environment.keys.sorted() where name.hasPrefix(NodeSetting.environmentPrefix) {
             if Self.otherEnvironmentNames.contains(name) { continue }
             guard let setting = NodeSetting(environmentName: name) else {
-                if isKubernetesVariable(name, environment[name] ?? "") { continue }
-                let known = NodeSetting.all.flatMap { [$0.environmentName, $0.releasedEnvironmentName] }
+                if isKubernetesVariable(name: name, value: environment[name] ?? "") { continue }
+                let knownNames = NodeSetting.all.flatMap { [$0.environmentName, $0.releasedEnvironmentName] }
                 warnings.append(
-                    "ignoring unknown environment variable `\(name)`" + Self.spellingHint(name, among: known))
+                    "ignoring unknown environment variable `\(name)`" + Self.spellingHint(for: name, among: knownNames))
                 continue
             }
             let value = environment[name] ?? ""
-            // `docker run --env-file` keeps quotes.
+            // Quotes reach the node unchanged from `docker run --env-file`, and would become part of the directory
+            // name.
             if setting.isCreatedDirectory, value.hasPrefix("\"") || value.hasPrefix("'") {
                 problems.append(
                     "\(name): the quotes in `\(value)` would become part of the path; remove them, or use an absolute path"
                 )
             }
-            set(setting, to: value, from: .environment(name))
+            recordValue(of: setting, text: value, from: .environment(name))
         }
     }
 
     /// Returns whether Kubernetes injected the variable. For a service named `apus`, it sets variables such as
     /// `APUS_SERVICE_HOST` and `APUS_PORT=tcp://10.0.0.1:8000`.
-    private func isKubernetesVariable(_ name: String, _ value: String) -> Bool {
+    private func isKubernetesVariable(name: String, value: String) -> Bool {
         name.hasSuffix("_SERVICE_HOST") || name.contains("_SERVICE_PORT")
             || name.contains(/_PORT_[0-9]+_(TCP|UDP|SCTP)/)
             || name.hasSuffix("_PORT") && value.contains(/^(tcp|udp|sctp):/)
     }
 
-    static func spellingHint(_ name: String, among known: [String]) -> String {
-        nearestName(to: name, among: known).map { "; did you mean `\($0)`?" } ?? "; see `apus node --help`"
+    static func spellingHint(for name: String, among knownNames: [String]) -> String {
+        nearestName(to: name, among: knownNames).map { "; did you mean `\($0)`?" } ?? "; see `apus node --help`"
     }
 }

@@ -1,4 +1,4 @@
-// Released names that programs may still use.
+// Former public names, kept so that existing programs still compile.
 extension NodeOptions {
     /// An alias for `redis`.
     public var registry: String? {

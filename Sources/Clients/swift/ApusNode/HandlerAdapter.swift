@@ -42,7 +42,7 @@ struct HandlerAdapter: TaskHandler {
             awaited: attempt.awaited)
         let response = JSONWriter.encodedBytes(of: LeasesDocument([task], stopped: []))
         let outcomes = try await handlers.runLeasedTasks(
-            Data(response), at: AttemptTransport(attempt: attempt, cluster: cluster), logger)
+            in: Data(response), cluster: AttemptTransport(attempt: attempt, cluster: cluster), logger: logger)
         guard let text = outcomes.first else {
             throw HandlerError.invalidPayload("the handler returned neither a result nor an error")
         }
@@ -81,7 +81,7 @@ private struct AttemptTransport: ClusterTransport {
             attempt.reportProgress(fraction, try JSONDecoder().decode(ProgressUpdate.self, from: body).note)
             return Data()
         }
-        // The only other request on a lease saves a checkpoint.
+        // A request to a lease path that has no progress value is a request to save a checkpoint.
         let start = #"{"checkpoint":"#.utf8.count
         let checkpoint = body.dropFirst(start).dropLast()
         try await attempt.saveCheckpoint(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))
@@ -90,10 +90,11 @@ private struct AttemptTransport: ClusterTransport {
 
     func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        wait: Duration
+        extraResponseTime: Duration
     ) async throws -> Data {
         guard path.hasPrefix("/api/leases/") else {
-            return try await cluster.sendWithRetry(method, path, body, headers: headers, within: timeout, wait: wait)
+            return try await cluster.sendWithRetry(
+                method, path, body, headers: headers, within: timeout, extraResponseTime: extraResponseTime)
         }
         return try await sendOnce(method, path, body, headers: headers, within: timeout)
     }

@@ -15,21 +15,21 @@ final class InProcessTransport: ClusterTransport {
     ) async throws -> Data {
         guard let api = api.withLock({ $0 }) else { throw Unavailable(reason: "the node has not started") }
         let headers = headers.merging(TracePropagation.headers) { own, _ in own }
-        let response = await api.sendRequest(method, path, Array(body ?? Data()), headers: headers)
+        let response = await api.sendRequest(method: method, path: path, body: Array(body ?? Data()), headers: headers)
         let data = Data(response.body)
         guard response.status >= 300 else { return data }
-        throw ProblemDetails.makeError(response.status, data)
+        throw ProblemDetails.makeError(httpStatus: response.status, responseBody: data)
     }
 
     /// Retries on the same node until the timeout elapses, because there is no other node to try.
     func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        wait: Duration
+        extraResponseTime: Duration
     ) async throws -> Data {
         let deadline = ContinuousClock.now + timeout
         while true {
             do {
-                return try await sendOnce(method, path, body, headers: headers, within: timeout + wait)
+                return try await sendOnce(method, path, body, headers: headers, within: timeout + extraResponseTime)
             } catch let error as Unavailable {
                 guard .now < deadline else { throw error }
             }

@@ -85,9 +85,9 @@ public final class Node: Sendable {
         let keys = DispatchSource.makeTimerSource(queue: DispatchQueue(label: "apus.keys"))
         keys.setEventHandler { [core, gate, keyFile] in
             guard let keyFile else { return }
-            let keys = Result { () throws(KeyRing.Invalid) in try KeyRing.read(setting: keyFile) }
+            let keys = Result { () throws(KeyRing.Invalid) in try KeyRing.load(fromPathOrKeys: keyFile) }
             if case .success(let ring) = keys { gate.setRootTokens(ring.rootTokens) }
-            core.setKeys(keys)
+            core.setClusterKeys(keys)
         }
         keys.schedule(deadline: .now() + 10, repeating: 10)
         keys.resume()
@@ -95,7 +95,7 @@ public final class Node: Sendable {
         let reason = await withTaskCancellationHandler {
             await core.waitForStopReason()
         } onCancel: {
-            core.cancelStopWait()
+            core.cancelWaitForStopReason()
         }
         guard core.fatalFailure == nil else {
             // The journal cannot be trusted, so nothing is handed over. Stop in the background, so that a hung disk
@@ -131,7 +131,7 @@ public final class Node: Sendable {
 
 extension NodeConfiguration {
     fileprivate init(_ options: NodeOptions) throws {
-        func parseAddress(_ text: String, _ name: String) throws -> Address {
+        func parseAddress(_ text: String, optionName name: String) throws -> Address {
             guard let address = Address(text), address.port > 0 else {
                 throw InvalidOption(description: "\(name): expected HOST:PORT, got \"\(text)\"")
             }
@@ -151,17 +151,18 @@ extension NodeConfiguration {
                 description:
                     "slots: must be between \(Limits.slots.lowerBound) and \(Limits.slots.upperBound), got \(slots)")
         }
-        let peer = try parseAddress(options.peer, "peer")
+        let peer = try parseAddress(options.peer, optionName: "peer")
         let data = options.data ?? "apus-data/\(name)"
         self.init(
-            name: name, cluster: options.cluster, http: try parseAddress(options.http, "http"), peer: peer,
+            name: name, cluster: options.cluster, http: try parseAddress(options.http, optionName: "http"), peer: peer,
             gossip: peer,
             advertise: options.advertise ?? peer.host, dataDirectory: data, workDirectory: data + "/work",
-            seeds: try options.seeds.map { Seed(try parseAddress($0, "seeds")) }, slots: slots, maxQueued: 1_000_000)
+            seeds: try options.seeds.map { Seed(try parseAddress($0, optionName: "seeds")) }, slots: slots,
+            maxQueued: 1_000_000)
         isTrustedNetwork = options.isTrustedNetwork
         alwaysRequiresTokens = options.requiresTokens
         guard let setting = options.clusterKey else { return }
-        do throws(KeyRing.Invalid) { keys = try KeyRing.read(setting: setting) } catch {
+        do throws(KeyRing.Invalid) { keys = try KeyRing.load(fromPathOrKeys: setting) } catch {
             throw InvalidOption(description: "clusterKey: the key file \(error)")
         }
     }

@@ -40,27 +40,29 @@ public struct NodeOptions: Sendable {
     public static func fromEnvironment() -> NodeOptions { from(environment: ProcessInfo.processInfo.environment) }
 
     package static func from(environment: [String: String]) -> NodeOptions {
-        func environmentValue(_ name: String) -> String? {
+        func apusEnvironmentValue(named name: String) -> String? {
             environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
         }
-        func environmentList(_ name: String) -> [String] {
-            (environmentValue(name) ?? "").split(separator: ",").map { $0.trimmingCharacters(in: .whitespaces) }
+        func apusEnvironmentList(named name: String) -> [String] {
+            (apusEnvironmentValue(named: name) ?? "").split(separator: ",").map {
+                $0.trimmingCharacters(in: .whitespaces)
+            }
         }
         var options = NodeOptions()
-        options.name = environmentValue("NAME") ?? options.name
-        options.http = environmentValue("HTTP") ?? options.http
-        options.publicURLs = environmentList("PUBLIC_URL")
-        options.peer = environmentValue("PEER") ?? options.peer
-        options.advertise = environmentValue("ADVERTISE")
-        options.data = environmentValue("DATA")
-        options.redis = environmentValue("REDIS") ?? environmentValue("REGISTRY")
-        options.seeds = environmentList("SEEDS")
-        options.cluster = environmentValue("CLUSTER") ?? options.cluster
-        options.clusterKey = environmentValue("CLUSTER_KEY")
+        options.name = apusEnvironmentValue(named: "NAME") ?? options.name
+        options.http = apusEnvironmentValue(named: "HTTP") ?? options.http
+        options.publicURLs = apusEnvironmentList(named: "PUBLIC_URL")
+        options.peer = apusEnvironmentValue(named: "PEER") ?? options.peer
+        options.advertise = apusEnvironmentValue(named: "ADVERTISE")
+        options.data = apusEnvironmentValue(named: "DATA")
+        options.redis = apusEnvironmentValue(named: "REDIS") ?? apusEnvironmentValue(named: "REGISTRY")
+        options.seeds = apusEnvironmentList(named: "SEEDS")
+        options.cluster = apusEnvironmentValue(named: "CLUSTER") ?? options.cluster
+        options.clusterKey = apusEnvironmentValue(named: "CLUSTER_KEY")
         options.isTrustedNetwork = ["yes", "true"].contains(
-            environmentValue("TRUSTED_NETWORK") ?? environmentValue("OPEN"))
-        options.requiresTokens = environmentValue("TOKENS") == "required"
-        options.slots = environmentValue("SLOTS").flatMap(Int.init)
+            apusEnvironmentValue(named: "TRUSTED_NETWORK") ?? apusEnvironmentValue(named: "OPEN"))
+        options.requiresTokens = apusEnvironmentValue(named: "TOKENS") == "required"
+        options.slots = apusEnvironmentValue(named: "SLOTS").flatMap(Int.init)
         return options
     }
 }

@@ -5,7 +5,7 @@ package import Foundation
 extension TestCluster: ClusterTransport {
     package func sendWithRetry(
         _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        wait: Duration
+        extraResponseTime: Duration
     ) async throws -> Data {
         try await sendOnce(method, path, body, headers: headers, within: timeout)
     }
@@ -19,14 +19,16 @@ extension TestCluster: ClusterTransport {
         case ("POST", "tasks", 1):
             let submission = try JSON.decoder().decode(TestSubmission.self, from: body)
             return try JSONEncoder().encode(["id": try submit(submission)])
-        case ("POST", "tasks", 2) where segments[1] == "batch": return try submitBatch(body)
+        case ("POST", "tasks", 2) where segments[1] == "batch": return try submitBatch(requestBody: body)
         case ("POST", "tasks", 3) where segments[2] == "complete" || segments[2] == "fail":
-            return try completeExternally(try index(ofTask: segments[1]), isFailure: segments[2] == "fail", body)
+            return try finishApprovalTask(
+                at: try index(ofTask: segments[1]), isFailure: segments[2] == "fail", requestBody: body)
         case ("POST", "signals", 2):
-            return try sendSignal(segments[1].removingPercentEncoding ?? segments[1], body, path)
-        case ("POST", "files", 1): return try storeFile(body, path)
-        case ("GET", "files", 2): return try readFile(segments[1])
-        case ("POST", "leases", 3): return try saveCheckpoint(body, of: segments[1])
+            return try sendSignal(
+                named: segments[1].removingPercentEncoding ?? segments[1], value: body, requestPath: path)
+        case ("POST", "files", 1): return try storeFile(body, requestPath: path)
+        case ("GET", "files", 2): return try readFile(withID: segments[1])
+        case ("POST", "leases", 3): return try saveCheckpoint(requestBody: body, forLease: segments[1])
         case ("GET", "tasks", 2):
             let index = try index(ofTask: segments[1])
             if tasks[index].isUnfinished { await run() }
@@ -38,10 +40,11 @@ extension TestCluster: ClusterTransport {
             if tasks[index].isUnfinished { tasks[index].status = .cancelled }
             return try JSONEncoder().encode(tasks[index].document)
         case ("GET", "schedules", 1):
-            return try JSONEncoder().encode(["schedules": schedules.map { $0.document(since: start) }])
+            return try JSONEncoder().encode(["schedules": schedules.map { $0.apiDocument(clockStart: start) }])
         case ("GET", "schedules", 2):
-            return try JSONEncoder().encode(schedules[try index(ofSchedule: segments[1])].document(since: start))
-        case ("PUT", "schedules", 2): return try putSchedule(try TestSchedule(segments[1], body, at: time))
+            return try JSONEncoder().encode(
+                schedules[try index(ofSchedule: segments[1])].apiDocument(clockStart: start))
+        case ("PUT", "schedules", 2): return try createOrReplaceSchedule(try TestSchedule(segments[1], body, at: time))
         case ("DELETE", "schedules", 2):
             schedules.remove(at: try index(ofSchedule: segments[1]))
             return Data()
@@ -64,9 +67,9 @@ extension TestCluster: ClusterTransport {
         submission.metadata.merge(TracePropagation.headers) { own, _ in own }
         try validateTaskType(submission)
         var task = TestTask(submission, at: time, since: start)
-        task.parents = try submission.dependsOn.map { try resolveDependency($0) }
+        task.parents = try submission.dependsOn.map { try taskID(forDependency: $0) }
         if let key = submission.key, let known = keys[key] { return known }
-        let mergedID = try coalesceByUniqueKey(&task)
+        let mergedID = try mergeIntoTaskWithSameUniqueKey(&task)
         if mergedID == nil { tasks.append(task) }
         if let key = submission.key { keys[key] = mergedID ?? task.id }
         return mergedID ?? task.id
@@ -78,7 +81,7 @@ extension TestCluster: ClusterTransport {
         }
     }
 
-    private func submitBatch(_ body: Data) throws -> Data {
+    private func submitBatch(requestBody body: Data) throws -> Data {
         struct Result: Encodable {
             struct Problem: Encodable {
                 var status: Int
@@ -95,7 +98,7 @@ extension TestCluster: ClusterTransport {
         return try JSONEncoder().encode(["results": results])
     }
 
-    private func saveCheckpoint(_ body: Data, of lease: String) throws -> Data {
+    private func saveCheckpoint(requestBody body: Data, forLease lease: String) throws -> Data {
         guard let index = Int(lease), tasks.indices.contains(index), tasks[index].status == .processing else {
             throw Refused(status: 410, detail: "the attempt is no longer running")
         }
@@ -113,7 +116,7 @@ extension TestCluster: ClusterTransport {
         return index
     }
 
-    private func putSchedule(_ schedule: TestSchedule) throws -> Data {
+    private func createOrReplaceSchedule(_ schedule: TestSchedule) throws -> Data {
         try validateTaskType(schedule.task)
         guard schedule.definition.interval ?? 1 >= 1 else {
             throw Refused(status: 422, detail: "/interval: must be at least 1 second")
@@ -124,7 +127,7 @@ extension TestCluster: ClusterTransport {
             schedules.append(schedule)
             schedules.sort { $0.name < $1.name }
         }
-        return try JSONEncoder().encode(schedules[try index(ofSchedule: schedule.name)].document(since: start))
+        return try JSONEncoder().encode(schedules[try index(ofSchedule: schedule.name)].apiDocument(clockStart: start))
     }
 
     /// Submits the task for one run of a schedule, applying the schedule's overlap policy.

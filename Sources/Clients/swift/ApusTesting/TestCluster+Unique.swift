@@ -1,7 +1,7 @@
 import Apus
 import Foundation
 
-/// The `unique` member of a submission.
+/// The deduplication options of a submission, decoded from its `unique` JSON member.
 struct TestUnique: Decodable {
     let key: String
     let onRepeat: String
@@ -45,7 +45,7 @@ extension TestCluster {
     /// Merges a submission into an existing task with the same unique key, if the policy allows it.
     ///
     /// - Returns: The ID of the existing task, or nil if the submission becomes a new task.
-    func coalesceByUniqueKey(_ task: inout TestTask) throws -> String? {
+    func mergeIntoTaskWithSameUniqueKey(_ task: inout TestTask) throws -> String? {
         guard let unique = task.submission.unique else { return nil }
         let payload = task.submission.payload
         let uniqueKey = [task.submission.queue, task.submission.taskType, try unique.resolvedKey(for: payload)]

@@ -7,7 +7,7 @@ extension TestCluster {
     private static let maxFileBytes = 12_000_000
 
     /// Returns the ID of the task that an entry of `depends_on` refers to.
-    func resolveDependency(_ entry: AnyJSON) throws -> String {
+    func taskID(forDependency entry: AnyJSON) throws -> String {
         if case .text(let id) = entry { return tasks[try index(ofTask: id)].id }
         guard case .object(let members) = entry, case .text(let name)? = members["signal"] else {
             throw Refused(status: 422, detail: "/depends_on: must contain only task IDs and signals")
@@ -35,15 +35,16 @@ extension TestCluster {
         }
     }
 
-    func sendSignal(_ name: String, _ value: Data, _ path: String) throws -> Data {
+    func sendSignal(named name: String, value: Data, requestPath path: String) throws -> Data {
         let index = try index(ofTask: try findOrCreateTask(forSignal: name))
         if tasks[index].isUnfinished {
             signals[name]?.until = time + (Self.ttlParameter(in: path) ?? Self.defaultSignalTTL)
         }
-        return try completeExternally(index, isFailure: false, Data(#"{"result":"#.utf8) + value + Data("}".utf8))
+        return try finishApprovalTask(
+            at: index, isFailure: false, requestBody: Data(#"{"result":"#.utf8) + value + Data("}".utf8))
     }
 
-    func completeExternally(_ index: Int, isFailure: Bool, _ body: Data) throws -> Data {
+    func finishApprovalTask(at index: Int, isFailure: Bool, requestBody body: Data) throws -> Data {
         let task = tasks[index]
         guard task.submission.awaitsExternalCompletion else {
             throw Refused(
@@ -68,7 +69,7 @@ extension TestCluster {
 
     // MARK: Files
 
-    func storeFile(_ content: Data, _ path: String) throws -> Data {
+    func storeFile(_ content: Data, requestPath path: String) throws -> Data {
         guard content.count <= Self.maxFileBytes else {
             throw Refused(status: 413, detail: "a file must be at most \(Self.maxFileBytes) bytes")
         }
@@ -77,7 +78,7 @@ extension TestCluster {
         return try JSONEncoder().encode(["id": id])
     }
 
-    func readFile(_ id: String) throws -> Data {
+    func readFile(withID id: String) throws -> Data {
         guard let file = files[id] else { throw Refused(status: 404, detail: "file \(id) not found") }
         guard time < file.until else { throw Refused(status: 410, detail: "file \(id) has expired") }
         return file.content
@@ -86,10 +87,10 @@ extension TestCluster {
     // MARK: Suspension
 
     /// Suspends a task as its handler requested. Returns nil on success, or the reason why the task cannot wait.
-    func suspendTask(at index: Int, _ request: SuspensionBody) -> TestOutcome.Failure? {
+    func suspendTask(at index: Int, request: SuspensionBody) -> TestOutcome.Failure? {
         var awaited: [TestTask.Document] = []
         do {
-            for id in request.tasks { awaited.append(TestTask.Document(id: try resolveDependency(.text(id)))) }
+            for id in request.tasks { awaited.append(TestTask.Document(id: try taskID(forDependency: .text(id)))) }
             for name in request.signals {
                 awaited.append(TestTask.Document(id: try findOrCreateTask(forSignal: name), signal: name))
             }

@@ -35,7 +35,8 @@ public actor TestCluster {
     var schedules: [TestSchedule] = []
     /// The task ID for each idempotency key.
     var keys: [String: String] = [:]
-    /// The task that represents each signal, and the time at which the signal's value expires.
+    /// The signals by name: the ID of the task that represents each signal, and the virtual time at which its value
+    /// expires. The time is nil until the signal is sent.
     var signals: [String: (task: String, until: Duration?)] = [:]
     var files: [String: (content: Data, until: Duration)] = [:]
     /// The real date that corresponds to virtual time zero.
@@ -60,12 +61,14 @@ public actor TestCluster {
     public func advance(by duration: Duration) async {
         let end = time + duration
         while !Task.isCancelled {
-            let task = nextTask()
+            let task = nextDueTask()
             let firing = schedules.indices.filter { schedules[$0].next != nil }.min {
-                nextFiringTime(of: $0) < nextFiringTime(of: $1)
+                nextFiringTime(ofScheduleAt: $0) < nextFiringTime(ofScheduleAt: $1)
             }
-            if let firing, nextFiringTime(of: firing) <= end, nextFiringTime(of: firing) <= task?.moment ?? end {
-                time = max(time, nextFiringTime(of: firing))
+            if let firing, nextFiringTime(ofScheduleAt: firing) <= end,
+                nextFiringTime(ofScheduleAt: firing) <= task?.moment ?? end
+            {
+                time = max(time, nextFiringTime(ofScheduleAt: firing))
                 submitRun(of: schedules[firing])
                 schedules[firing].advanceNextFiring()
             } else if let task, task.moment <= end {
@@ -93,9 +96,9 @@ public actor TestCluster {
         }
     }
 
-    private func nextFiringTime(of schedule: Int) -> Duration { schedules[schedule].next ?? .zero }
+    private func nextFiringTime(ofScheduleAt schedule: Int) -> Duration { schedules[schedule].next ?? .zero }
 
-    private func nextTask() -> (index: Int, moment: Duration)? {
+    private func nextDueTask() -> (index: Int, moment: Duration)? {
         let candidates = tasks.indices.compactMap { index in
             tasks[index].nextEventTime(isBlocked: isBlocked(tasks[index])).map { (index: index, moment: max($0, time)) }
         }
@@ -121,16 +124,19 @@ public actor TestCluster {
             other != index && tasks[other].submission.taskType == type && !isBlocked(tasks[other])
                 && tasks[other].nextEventTime(isBlocked: false).map { $0 <= time } == true
         }
-        let leased = ([index] + chunkCandidates.prefix(handlers.chunkSize(of: type) - 1)).filter { startAttempt($0) }
-            .map { index in
-                Data(#"{"lease":"\#(index)","task":"#.utf8)
-                    + tasks[index].encodedLease(parents: parents(of: tasks[index]))
-                    + Data("}".utf8)
-            }
+        let leased = ([index] + chunkCandidates.prefix(handlers.chunkSize(forTaskType: type) - 1)).filter {
+            startAttempt($0)
+        }
+        .map { index in
+            Data(#"{"lease":"\#(index)","task":"#.utf8)
+                + tasks[index].encodedLease(parents: parents(of: tasks[index]))
+                + Data("}".utf8)
+        }
         let response =
             Data(#"{"leases":["#.utf8) + Data(leased.joined(separator: Data(",".utf8))) + Data(#"],"stop":[]}"#.utf8)
         do {
-            for end in try await handlers.runLeasedTasks(response, at: self, logger, isLastBatch: true) {
+            for end in try await handlers.runLeasedTasks(in: response, cluster: self, logger: logger, isLastBatch: true)
+            {
                 applyOutcome(try JSONDecoder().decode(TestOutcome.self, from: end))
             }
         } catch {
@@ -145,7 +151,7 @@ public actor TestCluster {
         guard tasks[index].isUnfinished else { return false }
         let failed = parents(of: tasks[index]).first { $0.status != .completed }
         if let failed, tasks[index].submission.onDependencyFailure != "run" {
-            tasks[index].abort(failedDependency: failed)
+            tasks[index].failOrCancel(becauseOfDependency: failed)
             return false
         }
         guard !tasks[index].submission.awaitsExternalCompletion else {
@@ -163,7 +169,7 @@ public actor TestCluster {
         guard let index = Int(end.lease), tasks[index].status == .processing else { return }
         var error = end.error
         if let wait = end.wait {
-            error = suspendTask(at: index, wait)
+            error = suspendTask(at: index, request: wait)
             if error == nil { return }
         }
         if let error {

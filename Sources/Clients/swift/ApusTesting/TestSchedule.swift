@@ -65,7 +65,7 @@ struct TestSchedule {
         next = next.flatMap { next in definition.interval.map { next + .seconds($0) } }
     }
 
-    func document(since start: Date) -> Document {
+    func apiDocument(clockStart start: Date) -> Document {
         Document(name: name, next: next.map { [(start + $0.seconds).rfc3339] } ?? [], definition: definition)
     }
 }

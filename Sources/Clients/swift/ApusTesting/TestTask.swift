@@ -110,18 +110,20 @@ struct TestTask {
 
     let id = UUID().uuidString.lowercased()
     var submission: TestSubmission
-    /// The name of the schedule that submitted the task.
+    /// The name of the schedule that submitted the task. Nil if the task was submitted directly.
     let schedule: String?
     let submittedAt: Duration
     var due: Duration
     var expiry: Duration?
     /// The IDs of the task's dependencies.
     var parents: [String] = []
-    /// The task's queue, type and unique key, which together identify its duplicates.
+    /// The task's queue, type and unique key, which together identify its duplicates. Nil if the task has no unique
+    /// key.
     var uniqueKey: [String]?
     /// True if the task's dependencies have finished and it is waiting for a client to complete it.
     var isAwaitingCompletion = false
-    /// The tasks and signals that the suspended task is waiting for, and the deadline of the wait.
+    /// The tasks and signals that the task is waiting for, and the deadline of the wait. Nil unless the task is
+    /// suspended on a task or signal.
     var suspension: (awaited: [Document], isAny: Bool, until: Duration?)?
     /// The tasks and signals that earlier attempts waited for.
     var awaited: [Document] = []
@@ -170,11 +172,11 @@ struct TestTask {
             id: id, taskType: submission.taskType, queue: submission.queue, token: "1.1.\(attempt)",
             payload: submission.payload, attempt: attempt, timeout: submission.timeout, metadata: submission.metadata,
             parents: parents.map(\.document), awaited: awaited, checkpoint: checkpoint)
-        return (try? JSONEncoder().encode(leased)) ?? Data()  // Dropped: the values came from JSON.
+        return (try? JSONEncoder().encode(leased)) ?? Data()  // Dropped: values decoded from JSON always encode.
     }
 
     /// Fails or cancels the task because a dependency did not complete.
-    mutating func abort(failedDependency parent: TestTask) {
+    mutating func failOrCancel(becauseOfDependency parent: TestTask) {
         status = submission.onDependencyFailure == "cancel" ? .cancelled : .failed
         error = TestOutcome.Failure(
             type: "dependency_failed",
@@ -189,6 +191,6 @@ struct TestTask {
             return
         }
         status = .pending
-        due = time + .seconds(failure.retryAfter ?? submission.retry.delaySeconds(after: attempt))
+        due = time + .seconds(failure.retryAfter ?? submission.retry.delaySeconds(afterAttempts: attempt))
     }
 }

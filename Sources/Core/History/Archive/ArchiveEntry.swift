@@ -60,7 +60,8 @@ public struct ArchiveEntry: Hashable, Sendable {
         self.queue = queue
     }
 
-    /// The number of string fields that are encoded between `queue` and the metadata.
+    /// The number of string fields in an encoded entry between `queue` and the metadata. `ArchiveFilter` uses the count
+    /// to scan those fields.
     static let trailingTextFields = 6
 }
 
@@ -75,7 +76,8 @@ extension ArchiveEntry.Key: Packable {
     }
 }
 
-// `ArchiveFilter` reads this layout directly, so the two must change together.
+// `ArchiveFilter` reads this encoding without decoding the entry, so any change to the field order must also be made
+// there.
 extension ArchiveEntry: Packable {
     public func pack(into writer: inout ByteWriter) {
         writer.writeSection { writer in
@@ -134,7 +136,8 @@ extension ByteReader {
 public struct HiddenRuns: Hashable, Sendable {
     public struct Entry: Hashable, Sendable {
         public var id: TaskID
-        /// The highest hidden run. All earlier runs are hidden too. `.max` for a purged task.
+        /// The highest run number of the task whose archive entry is hidden. Entries of earlier runs are hidden as
+        /// well. The value is `.max` for a purged task.
         public var run: UInt32
 
         public init(_ id: TaskID, upTo run: UInt32 = .max) {

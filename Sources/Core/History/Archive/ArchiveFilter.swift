@@ -11,7 +11,8 @@ struct ArchiveFilter {
     private let isASCII: Bool
     /// The range of task IDs that start with the search text. Nil if the text cannot be an ID prefix.
     private let ids: ClosedRange<TaskID>?
-    /// Set if the text could be a short ID, which is the last 8 hexadecimal digits of an ID.
+    /// The search text parsed as a short ID, which is the last 8 hexadecimal digits of a task ID. Nil if the text is
+    /// not of that form.
     private let shortID: UInt32?
 
     init(_ query: ArchiveQuery) {
@@ -28,7 +29,7 @@ struct ArchiveFilter {
         shortID = text.count == 8 ? UInt32(wanted, radix: 16) : nil
     }
 
-    private func matchesID(_ id: TaskID) -> Bool {
+    private func searchTextMatches(id: TaskID) -> Bool {
         ids?.contains(id) == true || UInt32(truncatingIfNeeded: id.low) == shortID
     }
 
@@ -44,10 +45,10 @@ struct ArchiveFilter {
         guard statuses == 0 || statuses >> UInt64(status) & 1 == 1 else { return false }
         _ = try entry.readVarint()
         if try entry.readBool() { _ = try entry.readVarint() }
-        var hasText = text.isEmpty || matchesID(id)
+        var hasText = text.isEmpty || searchTextMatches(id: id)
         if try entry.readBool() {
             let workflow = try entry.readTaskID()
-            hasText = hasText || matchesID(workflow)
+            hasText = hasText || searchTextMatches(id: workflow)
         }
         func readTextField() throws(WireError) -> UnsafeBufferPointer<UInt8> {
             let found = UnsafeBufferPointer(rebasing: file[try entry.skipPackedText()])
@@ -68,13 +69,13 @@ struct ArchiveFilter {
     }
 
     private func containsSearchText(_ field: UnsafeBufferPointer<UInt8>) -> Bool {
-        if isASCII { return containsIgnoringASCIICase(field) }
+        if isASCII { return containsSearchTextIgnoringASCIICase(field) }
         guard field.contains(where: { $0 >= 0x80 }) else { return false }
         var lower = String(decoding: field, as: UTF8.self).lowercased()
-        return lower.withUTF8(containsIgnoringASCIICase)
+        return lower.withUTF8(containsSearchTextIgnoringASCIICase)
     }
 
-    private func containsIgnoringASCIICase(_ field: UnsafeBufferPointer<UInt8>) -> Bool {
+    private func containsSearchTextIgnoringASCIICase(_ field: UnsafeBufferPointer<UInt8>) -> Bool {
         var start = 0
         while start + text.count <= field.count {
             var equal = 0

@@ -2,7 +2,8 @@ public import ApusPrimitives
 
 /// A search of the archive of finished tasks.
 public struct ArchiveQuery: Hashable, Sendable {
-    /// A case-insensitive substring of any text field, or a prefix or the last 8 digits of the task's or workflow's ID.
+    /// The text to search for, or nil to match every entry. It matches a case-insensitive substring of any text field,
+    /// and the start or the last 8 digits of the task's or workflow's ID.
     public var text: String?
     /// The statuses to match, with one bit per raw value. 0 matches all statuses.
     public var statuses: UInt64 = 0
@@ -11,7 +12,7 @@ public struct ArchiveQuery: Hashable, Sendable {
     public var labels: [ArchiveEntry.Label] = []
     /// The page size: 1...`Limits.pageTasks`.
     public var limit: Int
-    /// The pagination cursor. Only entries with a lower key match.
+    /// The pagination cursor: only entries with a lower key match. Nil for the first page.
     public var before: ArchiveEntry.Key?
 
     public init(text: String? = nil, limit: Int = 50) {
@@ -58,8 +59,8 @@ public struct ArchivePage: Hashable, Sendable {
 
     public init() {}
 
-    /// Merges the pages of several nodes. Keeps only the key range that all nodes have searched, and removes
-    /// duplicates.
+    /// Merges the pages of several nodes, and removes duplicates. Entries below the highest `next` cursor are left for
+    /// the following page, because some node has not searched that far yet.
     public init(merging pages: [ArchivePage], limit: Int) {
         let horizon = pages.compactMap(\.next).max()
         next = horizon

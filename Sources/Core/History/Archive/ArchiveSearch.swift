@@ -8,15 +8,17 @@ public struct ArchiveSearch: Sendable {
     private let directory: any HistoryDirectory
     private let budget: Int
 
+    /// Creates a search of the archive in `directory`.
+    ///
     /// - Parameter budget: The number of bytes to read before a page ends, even if the page is not full.
     public init(in directory: any HistoryDirectory, budget: Int = Limits.searchedBytes) {
         self.directory = directory
         self.budget = budget
     }
 
-    public func readPage(_ query: ArchiveQuery) throws -> ArchivePage {
+    public func readPage(matching query: ArchiveQuery) throws -> ArchivePage {
         let segments = try ArchiveSegment.listSegments(in: directory)
-        let hidden = try hiddenRuns(in: segments)
+        let hidden = try highestHiddenRunByTask(in: segments)
         let filter = ArchiveFilter(query)
         let before = query.before?.finishedAt ?? .last
         var page = ArchivePage()
@@ -28,7 +30,8 @@ public struct ArchiveSearch: Sendable {
             if let end = segment.span?.upperBound {
                 if let next = page.next, end < next.finishedAt { break }
                 let horizon = ArchiveEntry.Key(finishedAt: end + .milliseconds(1))
-                // Stops only if the cursor moves backward, so that pagination always makes progress.
+                // End the page when the read budget is used up, but only if the new cursor is earlier than the query's
+                // cursor. Otherwise the next request would return the same page.
                 if read >= budget, horizon.finishedAt < before {
                     page.next = horizon
                     page.tasks.removeAll { $0.key < horizon }
@@ -38,7 +41,7 @@ public struct ArchiveSearch: Sendable {
             let file = try readEntriesFile(of: segment)
             read += file.count
             file.withUnsafeBufferPointer { bytes in
-                ArchiveSegment.forEachEntry(of: file) { key, entry, start in
+                ArchiveSegment.forEachEntry(inFileContents: file) { key, entry, start in
                     if segment.span == nil { page.knownSince = min(page.knownSince ?? .last, key.finishedAt) }
                     guard query.before.map({ key < $0 }) ?? true, page.next.map({ key >= $0 }) ?? true,
                         try filter.matchesEntry(&entry, id: key.id, in: bytes)
@@ -61,28 +64,30 @@ public struct ArchiveSearch: Sendable {
         return page
     }
 
-    /// Returns the entries of `runs` that this node's archive hides.
+    /// Returns the task runs among `runs` for which this node's archive has a tombstone.
     public func hiddenRuns(among runs: HiddenRuns) throws -> HiddenRuns {
-        let hidden = try hiddenRuns(in: try ArchiveSegment.listSegments(in: directory))
+        let hidden = try highestHiddenRunByTask(in: try ArchiveSegment.listSegments(in: directory))
         return HiddenRuns(runs.entries.filter { entry in hidden[entry.id].map { entry.run <= $0 } ?? false })
     }
 
     /// Reads a segment's entries file. Retries under the new file name if the writer closed the segment after it was
     /// listed.
     private func readEntriesFile(of segment: ArchiveSegment) throws -> [UInt8] {
-        if let file = try directory.read(segment.entriesFile, from: 0, count: Limits.segmentFileBytes) { return file }
+        if let file = try directory.readFile(named: segment.entriesFile, from: 0, count: Limits.segmentFileBytes) {
+            return file
+        }
         guard let closed = try ArchiveSegment.listSegments(in: directory).first(where: { $0.number == segment.number })
         else { return [] }
-        return try directory.read(closed.entriesFile, from: 0, count: Limits.segmentFileBytes) ?? []
+        return try directory.readFile(named: closed.entriesFile, from: 0, count: Limits.segmentFileBytes) ?? []
     }
 
-    private func hiddenRuns(in segments: [ArchiveSegment]) throws -> [TaskID: UInt32] {
+    private func highestHiddenRunByTask(in segments: [ArchiveSegment]) throws -> [TaskID: UInt32] {
         var runs: [TaskID: UInt32] = [:]
         for segment in segments where segment.hiddenBytes > 0 {
-            let file = try directory.read(segment.hiddenFile, from: 0, count: Limits.segmentFileBytes) ?? []
+            let file = try directory.readFile(named: segment.hiddenFile, from: 0, count: Limits.segmentFileBytes) ?? []
             for block in Blocks.validBodyRanges(in: file) {
                 var reader = ByteReader(file[block])
-                // Dropped: other nodes hold the same tombstones.
+                // Dropped: the error for an undecodable block of tombstones, because other nodes hold the same tombstones.
                 for entry in (try? HiddenRuns(from: &reader))?.entries ?? [] {
                     runs[entry.id] = max(runs[entry.id] ?? 0, entry.run)
                 }

@@ -41,7 +41,7 @@ struct ArchiveSegment {
     /// Calls `body` for each entry in the intact blocks of `file`, newest block first. The reader is positioned just
     /// after the entry's key.
     static func forEachEntry(
-        of file: [UInt8], _ body: (ArchiveEntry.Key, inout ByteReader, _ start: Int) throws -> Void
+        inFileContents file: [UInt8], _ body: (ArchiveEntry.Key, inout ByteReader, _ start: Int) throws -> Void
     ) {
         for block in Blocks.validBodyRanges(in: file).reversed() {
             var entries = ByteReader(file[block])
@@ -50,7 +50,7 @@ struct ArchiveSegment {
                 do {
                     var entry = try entries.readSection()
                     try body(try ArchiveEntry.Key(from: &entry), &entry, start)
-                } catch {}  // Dropped: an unreadable entry is skipped, and reading continues with the next entry.
+                } catch {}  // Dropped: a decoding error; only the unreadable entry is skipped.
             }
         }
     }

@@ -35,9 +35,11 @@ public struct ArchiveWriter: Sendable {
     /// The archive's segments, of which the last is being written. Empty before the directory is first read, and after
     /// a failed write.
     private var segments: [ArchiveSegment] = []
-    /// The range of finish times in the last segment.
+    /// The range of the finish times in the segment that is being written. Nil if that segment has no entries yet.
     private var span: ClosedRange<Timestamp>?
 
+    /// Creates a writer for the archive in `directory`.
+    ///
     /// - Parameter capacity: The archive's maximum size in bytes. 0 disables the archive.
     public init(in directory: any HistoryDirectory, capacity: Int, hiddenCapacity: Int = Limits.hiddenBytes) {
         self.directory = directory
@@ -64,11 +66,12 @@ public struct ArchiveWriter: Sendable {
         for (index, segment) in segments.enumerated() where segment.span == nil && segment.entryBytes > 0 {
             var span: ClosedRange<Timestamp>?
             ArchiveSegment.forEachEntry(
-                of: try directory.read(segment.entriesFile, from: 0, count: Limits.segmentFileBytes) ?? []
+                inFileContents: try directory.readFile(
+                    named: segment.entriesFile, from: 0, count: Limits.segmentFileBytes) ?? []
             ) {
                 key, _, _ in span = (key.finishedAt...key.finishedAt).union(span)
             }
-            try closeSegment(index, span)
+            try closeSegment(at: index, finishTimes: span)
         }
         startSegment()
     }
@@ -78,39 +81,39 @@ public struct ArchiveWriter: Sendable {
         span = nil
     }
 
-    private mutating func closeSegment(_ index: Int, _ span: ClosedRange<Timestamp>?) throws {
+    private mutating func closeSegment(at index: Int, finishTimes span: ClosedRange<Timestamp>?) throws {
         guard let span else { return }
         let name = segments[index].entriesFile
         segments[index].span = span
-        try directory.rename(name, to: segments[index].entriesFile)
+        try directory.renameFile(name, to: segments[index].entriesFile)
     }
 
     private mutating func append(_ batch: ArchiveBatch) throws {
         let last = segments.count - 1
         if let more = batch.span {
             let block = Blocks.makeBlock(containing: batch.entries.bytes)
-            try directory.append(block, to: segments[last].entriesFile)
+            try directory.append(block, toFile: segments[last].entriesFile)
             segments[last].entryBytes += block.count
             span = more.union(span)
         }
         if !batch.hidden.entries.isEmpty {
             let block = Blocks.makeBlock(containing: batch.hidden.packed)
-            try directory.append(block, to: segments[last].hiddenFile)
+            try directory.append(block, toFile: segments[last].hiddenFile)
             segments[last].hiddenBytes += block.count
         }
         guard segments[last].bytes >= min(Limits.segmentBytes, capacity / 16) else { return }
-        try closeSegment(last, span)
+        try closeSegment(at: last, finishTimes: span)
         startSegment()
     }
 
     private mutating func evictOldSegments() throws {
         var (bytes, hidden) = segments.reduce((0, 0)) { ($0.0 + $1.bytes, $0.1 + $1.hiddenBytes) }
-        // Limits the segment count too, because each restart leaves a small segment.
+        // Limit the number of segments as well as their total size, because each restart leaves a small segment.
         let maximumSegments = capacity / Limits.segmentBytes + Limits.smallSegments
         while segments.count > 1, bytes > capacity || hidden > hiddenCapacity || segments.count > maximumSegments {
             let oldest = segments.removeFirst()
-            try directory.remove(oldest.entriesFile)
-            try directory.remove(oldest.hiddenFile)
+            try directory.removeFile(named: oldest.entriesFile)
+            try directory.removeFile(named: oldest.hiddenFile)
             bytes -= oldest.bytes
             hidden -= oldest.hiddenBytes
         }

@@ -6,27 +6,27 @@ public protocol HistoryDirectory: Sendable {
     /// Returns the size of each file, keyed by file name.
     func fileSizes() throws -> [String: Int]
     /// Reads up to `count` bytes starting at `offset`. Returns nil if the file does not exist.
-    func read(_ name: String, from offset: Int, count: Int) throws -> [UInt8]?
+    func readFile(named name: String, from offset: Int, count: Int) throws -> [UInt8]?
     /// Appends to a file, creating the file if needed. After an error, some of the bytes may have been written.
-    func append(_ bytes: [UInt8], to name: String) throws
+    func append(_ bytes: [UInt8], toFile name: String) throws
     /// Renames a file, replacing any file that has the new name.
-    func rename(_ name: String, to new: String) throws
+    func renameFile(_ name: String, to newName: String) throws
     /// Removes a file, if it exists.
-    func remove(_ name: String) throws
+    func removeFile(named name: String) throws
 }
 
 extension HistoryDirectory {
     /// Replaces a file atomically, so that readers see either the old or the new content.
-    func replace(_ name: String, with bytes: [UInt8]) throws {
-        try remove("next")
-        try append(bytes, to: "next")
-        try rename("next", to: name)
+    func replaceFile(named name: String, with bytes: [UInt8]) throws {
+        try removeFile(named: "next")
+        try append(bytes, toFile: "next")
+        try renameFile("next", to: name)
     }
 }
 
 /// An in-memory directory for the simulator.
 public final class InMemoryHistoryDirectory: HistoryDirectory {
-    private let files = Mutex<[String: [UInt8]]>([:])  // Bound: the size limits of its writers.
+    private let files = Mutex<[String: [UInt8]]>([:])  // Bound: at most the capacity of the store that writes here.
 
     public init() {}
 
@@ -40,15 +40,15 @@ public final class InMemoryHistoryDirectory: HistoryDirectory {
 
     public func fileSizes() -> [String: Int] { files.withLock { $0.mapValues(\.count) } }
 
-    public func read(_ name: String, from offset: Int, count: Int) -> [UInt8]? {
+    public func readFile(named name: String, from offset: Int, count: Int) -> [UInt8]? {
         files.withLock { $0[name].map { Array($0.dropFirst(offset).prefix(count)) } }
     }
 
-    public func append(_ bytes: [UInt8], to name: String) { files.withLock { $0[name, default: []] += bytes } }
+    public func append(_ bytes: [UInt8], toFile name: String) { files.withLock { $0[name, default: []] += bytes } }
 
-    public func rename(_ name: String, to new: String) {
-        files.withLock { if let bytes = $0.removeValue(forKey: name) { $0[new] = bytes } }
+    public func renameFile(_ name: String, to newName: String) {
+        files.withLock { if let bytes = $0.removeValue(forKey: name) { $0[newName] = bytes } }
     }
 
-    public func remove(_ name: String) { files.withLock { $0[name] = nil } }
+    public func removeFile(named name: String) { files.withLock { $0[name] = nil } }
 }

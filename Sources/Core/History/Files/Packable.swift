@@ -32,8 +32,11 @@ extension ByteWriter {
         text.withUTF8 { writeByteString($0) }
     }
 
-    /// Writes an array with one section per element.
-    mutating func writeSections<Element>(_ values: [Element], _ write: (inout ByteWriter, Element) -> Void) {
+    /// Writes an array in which each element is a section, so that a reader can skip fields that a later release
+    /// appends to an element.
+    mutating func writeArrayOfSections<Element>(
+        _ values: [Element], writeElement write: (inout ByteWriter, Element) -> Void
+    ) {
         writeArray(values) { writer, value in writer.writeSection { write(&$0, value) } }
     }
 }
@@ -49,7 +52,7 @@ extension ByteReader {
 
     /// Consumes a string without decoding it, and returns the indices of its bytes in the input.
     mutating func skipPackedText() throws(WireError) -> Range<Int> {
-        try skip(try readCount(upTo: Limits.packedTextBytes, "text"))
+        try skip(byteCount: try readCount(upTo: Limits.packedTextBytes, "text"))
     }
 
     mutating func readOptionalPacked<Value: Packable>(_: Value.Type) throws(WireError) -> Value? {
@@ -60,9 +63,10 @@ extension ByteReader {
         try readArray(upTo: .max, "list", Element.init(from:))
     }
 
-    /// Reads an array with one section per element. Skips the bytes of a section that `read` does not consume.
-    mutating func readSections<Element>(
-        upTo limit: Int, _ field: String, _ read: (inout ByteReader) throws(WireError) -> Element
+    /// Reads an array in which each element is a section. Any bytes of a section that `read` does not consume are
+    /// skipped, because a later release may add fields there.
+    mutating func readArrayOfSections<Element>(
+        upTo limit: Int, fieldName field: String, readElement read: (inout ByteReader) throws(WireError) -> Element
     ) throws(WireError) -> [Element] {
         try readArray(upTo: limit, field) { reader throws(WireError) in
             var section = try reader.readSection()

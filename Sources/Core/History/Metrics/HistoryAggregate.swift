@@ -9,42 +9,46 @@ public struct HistoryAggregate: Hashable, Sendable {
 
     public struct Total: Hashable, Sendable {
         public var stats = HistoryStats()
-        /// The step in which the 95th percentile of the run time was highest on any one owner. Nil if no task ran.
+        /// The start of the time step with the slowest tasks, measured by the highest p95 run time on any single node.
+        /// Nil if no task ran.
         public fileprivate(set) var worstAt: Timestamp?
         fileprivate var worstRun = Duration.zero
 
-        fileprivate mutating func updateWorstRunTime(_ run: Duration, at time: Timestamp) {
+        fileprivate mutating func recordRunTimeIfWorst(_ run: Duration, at time: Timestamp) {
             if let worstAt, (run, time) < (worstRun, worstAt) { return }
             (worstRun, worstAt) = (run, time)
         }
     }
 
-    private var steps: [Timestamp: Step] = [:]  // Bound: `Limits.historyQuerySteps`.
+    private var steps: [Timestamp: Step] = [:]  // Bound: at most `Limits.historyQuerySteps` entries.
     /// The totals, keyed by task type or by queue name.
-    public private(set) var totals: [String: Total] = [:]  // Bound: `Limits.historyTotals`, plus `other`.
+    public private(set) var totals: [String: Total] = [:]  // Bound: at most `Limits.historyTotals` + 1 entries.
     public private(set) var errors = HistoryErrorCounts()
 
     public init() {}
 
-    /// One row per step, in time order. `waiting` is the mean number of waiting tasks over the sampled minutes.
+    /// One row per time step, in time order. `waiting` is the mean number of waiting tasks over the sampled minutes, or
+    /// nil if no minute was sampled.
     public var rows: [(at: Timestamp, stats: HistoryStats, waiting: Double?)] {
         steps.sorted { $0.key < $1.key }.map { at, step in
-            (at, step.stats, Self.meanWaitingTaskCount(step.stats, minutes: step.sampled.nonzeroBitCount))
+            (at, step.stats, Self.meanWaitingTaskCount(step.stats, sampledMinutes: step.sampled.nonzeroBitCount))
         }
     }
 
     /// Returns the mean number of waiting tasks of a total, or nil if waiting tasks were never sampled.
     public func meanWaitingTaskCount(of total: Total) -> Double? {
-        Self.meanWaitingTaskCount(total.stats, minutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
+        Self.meanWaitingTaskCount(
+            total.stats, sampledMinutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
     }
 
-    private static func meanWaitingTaskCount(_ stats: HistoryStats, minutes: Int) -> Double? {
-        minutes == 0 ? nil : Double(stats.waitingMinutes) / Double(minutes)
+    private static func meanWaitingTaskCount(_ stats: HistoryStats, sampledMinutes: Int) -> Double? {
+        sampledMinutes == 0 ? nil : Double(stats.waitingMinutes) / Double(sampledMinutes)
     }
 
     /// Adds the rows that match `query`.
     ///
-    /// - Parameter rows: The rows of one segment. The worst steps are determined per segment.
+    /// - Parameter rows: The rows of one segment (one node process for one hour). The p95 run times behind
+    ///   `Total.worstAt` are computed from these rows alone.
     mutating func add(_ rows: [HistoryRow], for query: HistoryQuery) {
         var runs: [String: [Timestamp: DurationSketch]] = [:]
         for row in rows where row.at >= query.from && row.at < query.until {
@@ -56,7 +60,7 @@ public struct HistoryAggregate: Hashable, Sendable {
                 guard let by = query.by else { continue }
                 let name = by == .queue ? subject.queue : subject.taskType
                 if name.isEmpty { continue }
-                let key = totalKey(for: name)
+                let key = keyInTotals(forTypeOrQueue: name)
                 totals[key, default: Total()].stats.add(stats)
                 runs[key, default: [:]][at, default: DurationSketch()].add(stats.runs)
             }
@@ -65,7 +69,7 @@ public struct HistoryAggregate: Hashable, Sendable {
         }
         for (name, sketches) in runs {
             for (at, sketch) in sketches {
-                if let run = sketch.quantile(0.95) { totals[name]?.updateWorstRunTime(run, at: at) }
+                if let run = sketch.quantile(0.95) { totals[name]?.recordRunTimeIfWorst(run, at: at) }
             }
         }
     }
@@ -76,26 +80,26 @@ public struct HistoryAggregate: Hashable, Sendable {
             steps[at]?.stats.add(step.stats)
         }
         for (name, total) in other.totals.sorted(by: { $0.key < $1.key }) {
-            let key = totalKey(for: name)
+            let key = keyInTotals(forTypeOrQueue: name)
             totals[key, default: Total()].stats.add(total.stats)
-            if let at = total.worstAt { totals[key]?.updateWorstRunTime(total.worstRun, at: at) }
+            if let at = total.worstAt { totals[key]?.recordRunTimeIfWorst(total.worstRun, at: at) }
         }
         for error in other.errors.all { errors.add(error) }
     }
 
-    private func totalKey(for name: String) -> String {
+    private func keyInTotals(forTypeOrQueue name: String) -> String {
         totals.count < Limits.historyTotals || totals[name] != nil ? name : HistoryRow.Subject.other.taskType
     }
 }
 
 extension HistoryAggregate: Packable {
     public func pack(into writer: inout ByteWriter) {
-        writer.writeSections(steps.sorted { $0.key < $1.key }) { writer, step in
+        writer.writeArrayOfSections(steps.sorted { $0.key < $1.key }) { writer, step in
             writer.writeTimestamp(step.key)
             writer.writeVarint(step.value.sampled)
             step.value.stats.pack(into: &writer)
         }
-        writer.writeSections(totals.sorted { $0.key < $1.key }) { writer, total in
+        writer.writeArrayOfSections(totals.sorted { $0.key < $1.key }) { writer, total in
             writer.writePackedText(total.key)
             writer.writeOptional(total.value.worstAt) { $0.writeTimestamp($1) }
             writer.writeVarint(UInt64(clamping: total.value.worstRun.nanoseconds / 1000))
@@ -105,10 +109,12 @@ extension HistoryAggregate: Packable {
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
-        let found = try reader.readSections(upTo: Limits.historyQuerySteps, "steps") { reader throws(WireError) in
+        let found = try reader.readArrayOfSections(upTo: Limits.historyQuerySteps, fieldName: "steps") {
+            reader throws(WireError) in
             (try reader.readTimestamp(), Step(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader)))
         }
-        let named = try reader.readSections(upTo: Limits.historyTotals + 1, "totals") { reader throws(WireError) in
+        let named = try reader.readArrayOfSections(upTo: Limits.historyTotals + 1, fieldName: "totals") {
+            reader throws(WireError) in
             let name = try reader.readPackedText()
             var total = Total()
             total.worstAt = try reader.readOptionalTimestamp()

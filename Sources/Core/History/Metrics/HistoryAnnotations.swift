@@ -7,7 +7,7 @@ public struct HistoryAnnotation: Hashable, Sendable {
         case deploy
         case failover
 
-        /// The released name of the kind in the HTTP API.
+        /// The name of the kind in the HTTP API. A failover keeps its former name there, for compatibility.
         public var name: String { self == .deploy ? "deploy" : "takeover" }
     }
 
@@ -16,8 +16,8 @@ public struct HistoryAnnotation: Hashable, Sendable {
     public var key: String
     public var text: String
     public var at: Timestamp
-    /// The last hour in which the annotation was seen to apply. This keeps a version that runs for months from being
-    /// evicted and then reported as a new deployment.
+    /// The start of the last hour in which the annotation still applied. Eviction uses this time, so that an app
+    /// version that runs for months is not evicted and then reported as a new deployment.
     public var seenAt: Timestamp
     /// The affected task types in sorted order, at most `Limits.annotatedTypes`.
     public private(set) var taskTypes: [String] = []
@@ -31,9 +31,9 @@ public struct HistoryAnnotation: Hashable, Sendable {
         addTaskTypes(taskTypes)
     }
 
-    /// Returns whether the annotation may apply to a task type. An empty list applies to all types, and so does a full
-    /// list, which may be truncated.
-    public func mayAffect(_ taskType: String) -> Bool {
+    /// Returns whether the annotation may apply to a task type. The result is true for every type if `taskTypes` is
+    /// empty, or if it has reached its size limit and so may be incomplete.
+    public func mayAffect(taskType: String) -> Bool {
         taskTypes.isEmpty || taskTypes.count == Limits.annotatedTypes || taskTypes.contains(taskType)
     }
 
@@ -68,7 +68,7 @@ public struct HistoryAnnotations: Hashable, Sendable {
 
 extension HistoryAnnotations: Packable {
     public func pack(into writer: inout ByteWriter) {
-        writer.writeSections(all) { writer, annotation in
+        writer.writeArrayOfSections(all) { writer, annotation in
             writer.writeSize(Int(annotation.kind.rawValue))
             writer.writePackedText(annotation.key)
             writer.writePackedText(annotation.text)
@@ -79,7 +79,7 @@ extension HistoryAnnotations: Packable {
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
-        let annotations = try reader.readSections(upTo: .max, "annotations") {
+        let annotations = try reader.readArrayOfSections(upTo: .max, fieldName: "annotations") {
             reader throws(WireError) -> HistoryAnnotation? in
             // Skips kinds that a later release added.
             guard let kind = HistoryAnnotation.Kind(rawValue: try reader.readUInt8()) else { return nil }

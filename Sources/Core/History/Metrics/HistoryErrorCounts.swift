@@ -26,7 +26,7 @@ public struct HistoryErrorCounts: Hashable, Sendable {
         var queue: String
     }
 
-    private var errors: [Key: HistoryErrorCount] = [:]  // Bound: `Limits.countedErrors`.
+    private var errors: [Key: HistoryErrorCount] = [:]  // Bound: at most `Limits.countedErrors` entries.
 
     public init() {}
 
@@ -58,7 +58,7 @@ public struct HistoryErrorCounts: Hashable, Sendable {
 
 extension HistoryErrorCounts: Packable {
     public func pack(into writer: inout ByteWriter) {
-        writer.writeSections(mostFrequent) { writer, error in
+        writer.writeArrayOfSections(mostFrequent) { writer, error in
             writer.writeVarint(UInt64(error.group))
             writer.writePackedText(error.subject.taskType)
             writer.writePackedText(error.subject.queue)
@@ -70,7 +70,8 @@ extension HistoryErrorCounts: Packable {
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
-        let found = try reader.readSections(upTo: Limits.historyErrors, "error groups") { reader throws(WireError) in
+        let found = try reader.readArrayOfSections(upTo: Limits.historyErrors, fieldName: "error groups") {
+            reader throws(WireError) in
             var error = HistoryErrorCount(
                 group: UInt32(truncatingIfNeeded: try reader.readVarint()),
                 subject: HistoryRow.Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText()),

@@ -61,7 +61,8 @@ extension HistoryQuery: Packable {
     }
 }
 
-/// A request that a node aggregate the listed segments, together with the segments of its current process.
+/// A request for a node to aggregate the listed history segments, together with the segments that its current process
+/// has written.
 public struct HistoryAggregateRequest: Hashable, Packable {
     public var query: HistoryQuery
     public var files: [HistorySegmentFile]

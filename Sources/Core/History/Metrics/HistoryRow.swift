@@ -19,8 +19,8 @@ public enum HistoryStep: Int64, CaseIterable, Sendable {
 /// Rows are additive. A stopping process writes a row for its partial minute, and the next process writes another row
 /// for the same minute.
 public struct HistoryRow: Hashable, Sendable {
-    /// The task type and queue that statistics refer to. An empty type refers to the queue itself: its waiting tasks
-    /// and paused state.
+    /// The task type and queue that a set of statistics belongs to. If the task type is empty, the statistics describe
+    /// the queue itself: its waiting tasks and paused state.
     public struct Subject: Hashable, Comparable, Sendable {
         public var taskType: String
         public var queue: String
@@ -30,7 +30,8 @@ public struct HistoryRow: Hashable, Sendable {
             self.queue = queue
         }
 
-        /// The subject that collects all statistics beyond `Limits.historySubjects`. No real queue can have this name.
+        /// The catch-all subject for statistics that arrive after a row has `Limits.historySubjects` subjects. No real
+        /// queue can have this name.
         public static let other = Subject(taskType: "(other)", queue: "(other)")
 
         public static func < (a: Subject, b: Subject) -> Bool { (a.taskType, a.queue) < (b.taskType, b.queue) }
@@ -39,12 +40,12 @@ public struct HistoryRow: Hashable, Sendable {
     public var at: Timestamp
     /// The minutes in which waiting tasks were counted, with one bit per minute of the hour.
     public var sampled: UInt64 = 0
-    public private(set) var stats: [Subject: HistoryStats] = [:]  // Bound: `Limits.historySubjects`, plus `other`.
+    public private(set) var stats: [Subject: HistoryStats] = [:]  // Bound: at most `Limits.historySubjects` + 1 entries.
     public var errors = HistoryErrorCounts()
 
     public init(at: Timestamp) { self.at = at }
 
-    public mutating func updateStats(_ subject: Subject, _ body: (inout HistoryStats) -> Void) {
+    public mutating func updateStats(for subject: Subject, _ body: (inout HistoryStats) -> Void) {
         let hasCapacity = stats.count < Limits.historySubjects || stats[subject] != nil
         body(&stats[hasCapacity ? subject : .other, default: HistoryStats()])
     }
@@ -54,7 +55,9 @@ public struct HistoryRow: Hashable, Sendable {
 
     mutating func add(_ other: HistoryRow) {
         sampled |= other.sampled
-        for (subject, more) in other.stats.sorted(by: { $0.key < $1.key }) { updateStats(subject) { $0.add(more) } }
+        for (subject, more) in other.stats.sorted(by: { $0.key < $1.key }) {
+            updateStats(for: subject) { $0.add(more) }
+        }
         for error in other.errors.all { errors.add(error) }
     }
 }
@@ -63,7 +66,7 @@ extension HistoryRow: Packable {
     public func pack(into writer: inout ByteWriter) {
         writer.writeTimestamp(at)
         writer.writeVarint(sampled)
-        writer.writeSections(stats.sorted { $0.key < $1.key }) { writer, cell in
+        writer.writeArrayOfSections(stats.sorted { $0.key < $1.key }) { writer, cell in
             writer.writePackedText(cell.key.taskType)
             writer.writePackedText(cell.key.queue)
             cell.value.pack(into: &writer)
@@ -77,7 +80,7 @@ extension HistoryRow: Packable {
     init(from reader: inout ByteReader, only isWanted: (Subject) -> Bool) throws(WireError) {
         self.init(at: try reader.readTimestamp())
         sampled = try reader.readVarint()
-        let cells = try reader.readSections(upTo: Limits.historySubjects + 1, "subjects") {
+        let cells = try reader.readArrayOfSections(upTo: Limits.historySubjects + 1, fieldName: "subjects") {
             reader throws(WireError) -> (Subject, HistoryStats)? in
             let subject = Subject(taskType: try reader.readPackedText(), queue: try reader.readPackedText())
             return isWanted(subject) ? (subject, try HistoryStats(from: &reader)) : nil

@@ -83,8 +83,9 @@ public struct HistoryInventory: Hashable, Sendable {
     /// The time of the node's oldest row. Nil if the node has no rows.
     public var knownSince: Timestamp?
 
-    /// Assigns each segment to the node that has its best replica. Omits the segments of responding processes, because
-    /// each process aggregates its own segments together with its current minute.
+    /// Chooses the node that aggregates each history segment: the one with the most detailed and complete replica.
+    /// Segments written by a responding node's current process are omitted, because that process always aggregates them
+    /// itself.
     public static func assignSegments(from inventories: [NodeName: HistoryInventory]) -> [NodeName:
         [HistorySegmentFile]]
     {

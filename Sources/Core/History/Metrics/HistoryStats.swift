@@ -5,7 +5,7 @@ public struct HistoryStats: Hashable, Sendable {
     public var accepted: UInt64 = 0
     /// The number of attempts that started.
     public var started: UInt64 = 0
-    /// The number of tasks that completed. The next three properties count the tasks with other outcomes.
+    /// The number of tasks that completed successfully.
     public var completed: UInt64 = 0
     public var failed: UInt64 = 0
     public var cancelled: UInt64 = 0
@@ -13,9 +13,11 @@ public struct HistoryStats: Hashable, Sendable {
     /// The number of attempts that failed, including those that timed out.
     public var failedAttempts: UInt64 = 0
     public var timedOut: UInt64 = 0
-    /// The number of attempts that lost their executor, were returned to the owner, or were cancelled.
+    /// The number of attempts that ended without an outcome: the node or worker running them was lost, returned the
+    /// task to its owner, or cancelled the attempt.
     public var interrupted: UInt64 = 0
-    /// The sum of the per-minute samples of the number of waiting tasks. Recorded only for queues.
+    /// The number of waiting tasks, sampled once per minute and summed over the period. It is recorded per queue, not
+    /// per task type.
     public var waitingMinutes: UInt64 = 0
     /// The longest wait of a task that started, or of a queue's oldest ready task.
     public var longestWait = Duration.zero

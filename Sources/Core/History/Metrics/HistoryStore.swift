@@ -16,7 +16,8 @@ public struct HistoryStore: Sendable {
     private let node: NodeName
     private let process: UInt64
     private let capacity: (bytes: Int, files: Int)
-    /// The latest hour whose segments were removed. Segments up to this hour are not fetched again.
+    /// The latest hour whose segments were removed by retention, or -1 if none were. Segments up to this hour are not
+    /// fetched from other nodes again.
     private var removedHour = -1
     private static let annotationsFile = "marks"
 
@@ -37,13 +38,15 @@ public struct HistoryStore: Sendable {
             .sorted { ($0.segment, $0.isDownsampled ? 1 : 0) < ($1.segment, $1.isDownsampled ? 1 : 0) }
     }
 
-    private func isOwnSegment(_ segment: HistorySegment) -> Bool { segment.node == node && segment.process == process }
+    private func isWrittenByThisProcess(_ segment: HistorySegment) -> Bool {
+        segment.node == node && segment.process == process
+    }
 
     // MARK: Writing
 
     public mutating func write(_ row: HistoryRow) throws {
         let file = HistorySegmentFile(HistorySegment(at: row.at, node: node, process: process))
-        try directory.append(Blocks.makeBlock(containing: row.packed), to: file.name)
+        try directory.append(Blocks.makeBlock(containing: row.packed), toFile: file.name)
         try enforceRetention()
     }
 
@@ -52,7 +55,7 @@ public struct HistoryStore: Sendable {
         var merged = known
         merged.add(new)
         if merged != known {
-            try directory.replace(Self.annotationsFile, with: Blocks.makeBlock(containing: merged.packed))
+            try directory.replaceFile(named: Self.annotationsFile, with: Blocks.makeBlock(containing: merged.packed))
         }
     }
 
@@ -71,7 +74,7 @@ public struct HistoryStore: Sendable {
             guard file.segment.hour < firstKept || bytes > capacity.bytes || files.count - index > capacity.files else {
                 break
             }
-            try directory.remove(file.name)
+            try directory.removeFile(named: file.name)
             bytes -= file.size
             removedHour = max(removedHour, file.segment.hour)
         }
@@ -85,19 +88,21 @@ public struct HistoryStore: Sendable {
         }
         let bytes = quarters.sorted { $0.key < $1.key }.flatMap { Blocks.makeBlock(containing: $0.value.packed) }
         let downsampled = HistorySegmentFile(file.segment, isDownsampled: true, size: bytes.count)
-        try directory.replace(downsampled.name, with: bytes)
-        try directory.remove(file.name)
+        try directory.replaceFile(named: downsampled.name, with: bytes)
+        try directory.removeFile(named: file.name)
         return downsampled
     }
 
     // MARK: Replication
 
-    /// Returns the files of another node that this node lacks or has only partly. Each result has the size of the local
-    /// replica.
+    /// Returns the files among another node's `offered` files that this node lacks or has only partly. The `size` of
+    /// each result is the number of bytes already stored locally, which is where fetching continues.
     public func filesToFetch(from offered: [HistorySegmentFile]) throws -> [HistorySegmentFile] {
         let local = Dictionary(try listFiles().map { ($0.segment, $0) }) { first, _ in first }
         return offered.compactMap { file in
-            guard !isOwnSegment(file.segment), file.segment.hour > removedHour, file.size > 0 else { return nil }
+            guard !isWrittenByThisProcess(file.segment), file.segment.hour > removedHour, file.size > 0 else {
+                return nil
+            }
             guard let known = local[file.segment] else {
                 return HistorySegmentFile(file.segment, isDownsampled: file.isDownsampled)
             }
@@ -106,25 +111,26 @@ public struct HistoryStore: Sendable {
     }
 
     /// Reads up to `Limits.historyChunkBytes` of a segment file, starting at the offset `file.size`.
-    public func readChunk(after file: HistorySegmentFile) throws -> HistorySegmentChunk {
-        HistorySegmentChunk(try directory.read(file.name, from: file.size, count: Limits.historyChunkBytes) ?? [])
+    public func readChunk(following file: HistorySegmentFile) throws -> HistorySegmentChunk {
+        HistorySegmentChunk(
+            try directory.readFile(named: file.name, from: file.size, count: Limits.historyChunkBytes) ?? [])
     }
 
     /// Appends a fetched chunk to the local replica of a segment. Returns false, without writing, if the chunk is empty
     /// or the replica has changed since the fetch.
-    public func appendChunk(_ chunk: HistorySegmentChunk, after file: HistorySegmentFile) throws -> Bool {
+    public func appendChunkIfUnchanged(_ chunk: HistorySegmentChunk, to file: HistorySegmentFile) throws -> Bool {
         let sizes = try directory.fileSizes()
         let other = HistorySegmentFile(file.segment, isDownsampled: !file.isDownsampled)
         guard sizes[file.name] ?? 0 == file.size, sizes[other.name] == nil, !chunk.bytes.isEmpty else { return false }
-        try directory.append(chunk.bytes, to: file.name)
+        try directory.append(chunk.bytes, toFile: file.name)
         return true
     }
 
     // MARK: Reading
 
     private func readAnnotations() throws -> HistoryAnnotations {
-        let bytes = try directory.read(Self.annotationsFile, from: 0, count: capacity.bytes) ?? []
-        // Dropped: corrupt annotations are restored from other nodes.
+        let bytes = try directory.readFile(named: Self.annotationsFile, from: 0, count: capacity.bytes) ?? []
+        // Dropped: the decoding error, because corrupt annotations are restored from other nodes.
         return Blocks.validBodyRanges(in: bytes).first.flatMap { try? HistoryAnnotations(packed: Array(bytes[$0])) }
             ?? HistoryAnnotations()
     }
@@ -133,10 +139,12 @@ public struct HistoryStore: Sendable {
     private func readRows(of file: HistorySegmentFile, only isWanted: (HistoryRow.Subject) -> Bool = { _ in true })
         throws -> [HistoryRow]?
     {
-        guard let bytes = try directory.read(file.name, from: 0, count: Limits.historyBytes) else { return nil }
+        guard let bytes = try directory.readFile(named: file.name, from: 0, count: Limits.historyBytes) else {
+            return nil
+        }
         return Blocks.validBodyRanges(in: bytes).compactMap { body in
             var reader = ByteReader(bytes[body])
-            return try? HistoryRow(from: &reader, only: isWanted)  // Dropped: a corrupt row is a gap in the history.
+            return try? HistoryRow(from: &reader, only: isWanted)  // Dropped: a decoding error only leaves a gap.
         }
     }
 
@@ -155,7 +163,7 @@ public struct HistoryStore: Sendable {
     public func aggregate(for request: HistoryAggregateRequest, currentRow: HistoryRow) throws -> HistoryAggregate {
         let query = request.query
         let current = HistorySegment(at: currentRow.at, node: node, process: process)
-        let own = try listFiles().map(\.segment).filter(isOwnSegment)
+        let own = try listFiles().map(\.segment).filter(isWrittenByThisProcess)
         var sums = HistoryAggregate()
         for segment in Set(request.files.map(\.segment) + own + [current]).sorted() where query.covers(segment) {
             var rows = try readRows(of: HistorySegmentFile(segment), only: query.covers)

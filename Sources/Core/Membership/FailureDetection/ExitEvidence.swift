@@ -27,14 +27,15 @@ struct ExitEvidence: Hashable, Sendable {
     var isOwn = false
     /// The other members that observed the exit, at most `GossipLimits.witnesses`.
     private(set) var witnesses: [NodeName] = []
-    /// Whether this node has already reasserted its proof after a refutation.
+    /// Whether this node has already repeated its own exit proof once after the member refuted it. A second refutation
+    /// is accepted.
     var hasSurvivedRefutation = false
 
     init(of subject: NodeID) { self.subject = subject }
 
     /// Records a member's proof. Returns true if the proof is new and should be gossiped.
-    mutating func addProof(from name: NodeName, isOwn: Bool) -> Bool {
-        if isOwn {
+    mutating func addProofIfNew(from name: NodeName, isFromThisNode: Bool) -> Bool {
+        if isFromThisNode {
             defer { self.isOwn = true }
             return !self.isOwn
         }
@@ -47,20 +48,21 @@ struct ExitEvidence: Hashable, Sendable {
 /// Collects exit evidence, and decides when an exit is proven.
 extension GossipProtocol {
     /// Handles this node's own observation that the process `id` has exited.
-    mutating func handleOwnExitProof(of id: NodeID, at now: Instant, into effects: inout [Effect]) {
+    mutating func recordLocallyObservedExit(of id: NodeID, at now: Instant, into effects: inout [Effect]) {
         guard phase == .active, let known = table[id] else { return }
         recordExitProof(id, incarnation: known.incarnation, by: own.id.name, at: now, into: &effects)
     }
 
-    /// Records a proof from this node or from another living member (see `isWitness`). A living subject becomes a
-    /// suspect. For a subject already declared dead without proof, the proof can establish that it exited.
+    /// Records that `witness`, which is this node or another living member, observed the exit of `id`. A member that
+    /// was alive becomes a suspect. For a member already declared dead, the observation can prove that its process
+    /// exited.
     mutating func recordExitProof(
         _ id: NodeID, incarnation: Incarnation, by witness: NodeName, at now: Instant, into effects: inout [Effect]
     ) {
         guard let known = table[id], needsExitProof(known) else { return }
         let isOwn = witness == own.id.name
-        let index = ensureEvidenceIndex(for: known.id)
-        let isNew = evidence[index].addProof(from: witness, isOwn: isOwn)
+        let index = findOrCreateEvidenceIndex(for: known.id)
+        let isNew = evidence[index].addProofIfNew(from: witness, isFromThisNode: isOwn)
         let mayConfirm = !isOwn && !evidence[index].isOwn
         if known.state.isLiving {
             markSuspect(
@@ -70,7 +72,8 @@ extension GossipProtocol {
             queue.enqueue(.suspect(known.id, known.incarnation, by: witness, hasProof: true))
         }
         if isNew { timers.requestUrgentGossip() }
-        // Pings on every report, because an earlier ping or its error response may have been lost.
+        // Ping the member each time another node reports its exit, because an earlier ping or its error response may
+        // have been lost.
         if mayConfirm { pingToConfirmExit(of: known, at: now, into: &effects) }
     }
 
@@ -86,37 +89,38 @@ extension GossipProtocol {
     }
 
     /// Returns the index of the evidence for `id`, creating the entry if needed. Evicts the oldest entry at the limit.
-    private mutating func ensureEvidenceIndex(for id: NodeID) -> Int {
+    private mutating func findOrCreateEvidenceIndex(for id: NodeID) -> Int {
         if let index = evidence.firstIndex(where: { $0.subject == id }) { return index }
         if evidence.count >= GossipLimits.evidence { evidence.removeFirst() }
         evidence.append(ExitEvidence(of: id))
         return evidence.endIndex - 1
     }
 
-    /// Returns whether a proof from `name` counts, which requires a living member other than this node and the accused.
-    func isWitness(_ name: NodeName, against accused: NodeID) -> Bool {
+    /// Returns whether a report from `name` that `accused` has exited counts as evidence. The reporter must be a living
+    /// member other than this node and the accused.
+    func isValidExitWitness(_ name: NodeName, against accused: NodeID) -> Bool {
         name != own.id.name && name != accused.name && table[name]?.state.isLiving == true
     }
 
-    func hasExitProof(of id: NodeID, by name: NodeName) -> Bool {
+    func hasExitProof(of id: NodeID, reportedBy name: NodeName) -> Bool {
         evidence.contains { $0.subject == id && (name == own.id.name ? $0.isOwn : $0.witnesses.contains(name)) }
     }
 
-    /// Returns whether another member has reported a proof that this node has not confirmed yet. A closed port would
-    /// confirm it.
-    func hasUnconfirmedExitProof(_ id: NodeID) -> Bool {
+    /// Returns whether another member has reported the exit of `id`, but this node has not observed the exit itself.
+    /// Finding the member's port closed would confirm the report.
+    func hasUnconfirmedExitProof(of id: NodeID) -> Bool {
         evidence.contains { $0.subject == id && !$0.isOwn && !$0.witnesses.isEmpty }
     }
 
-    /// Pings the accused to find out whether its port is closed. Sends the ping even during a probe, whose ping may
-    /// have preceded the exit.
+    /// Pings a member whose exit was reported, to find out whether its port is closed. The ping is sent even if a probe
+    /// is in progress, because the probe's ping may have arrived before the exit.
     private mutating func pingToConfirmExit(of record: MemberRecord, at now: Instant, into effects: inout [Effect]) {
-        if let index = probes.index(of: record.id) {
+        if let index = probes.indexOfOwnProbe(for: record.id) {
             send(
                 .ping(sequence: probes.own[index].sequence, target: record.id), to: record.profile.gossip,
                 leadingRumors: suspicionRumors(about: record.id), into: &effects)
         } else if record.state.isLiving, let index = table.index(of: record.id.name) {
-            startProbe(of: index, at: now, into: &effects)
+            startProbe(ofMemberAt: index, at: now, into: &effects)
         } else {
             send(
                 .ping(sequence: probes.allocateSequenceNumber(), target: record.id), to: record.profile.gossip,
@@ -124,27 +128,29 @@ extension GossipProtocol {
         }
     }
 
-    /// Discards the evidence against a member that is alive under a higher incarnation. Reasserts this node's own proof
-    /// once.
+    /// Discards the exit evidence against a member that has announced it is alive with a higher incarnation number. The
+    /// first time, this node repeats its own proof, because the announcement may predate the exit.
     mutating func reviseEvidenceAfterRefutation(of id: NodeID, at now: Instant, into effects: inout [Effect]) {
         guard let index = evidence.firstIndex(where: { $0.subject == id }) else { return }
         let refuted = evidence.remove(at: index)
         guard refuted.isOwn, !refuted.hasSurvivedRefutation, let record = table[id] else { return }
-        evidence[ensureEvidenceIndex(for: id)].hasSurvivedRefutation = true
+        evidence[findOrCreateEvidenceIndex(for: id)].hasSurvivedRefutation = true
         recordExitProof(id, incarnation: record.incarnation, by: own.id.name, at: now, into: &effects)
     }
 
     /// Declares members dead whose exit is now proven, and adds the proof to members that were already declared dead.
     mutating func applyProvenExits(at now: Instant, into effects: inout [Effect]) {
         guard phase == .active else { return }
-        // Computed once: a death could remove the last potential witness, but members that this loop declares dead
-        // never counted as such.
-        let hasPotentialWitness = table.rows.contains { $0.state.isLiving && !hasExitProof(of: $0.id, by: own.id.name) }
+        // A potential witness is a living member that this node has not seen exit. The value stays valid throughout the
+        // loop, because the loop declares dead only members that this node has seen exit.
+        let hasPotentialWitness = table.rows.contains {
+            $0.state.isLiving && !hasExitProof(of: $0.id, reportedBy: own.id.name)
+        }
         while let index = evidence.firstIndex(where: { $0.isOwn && !($0.witnesses.isEmpty && hasPotentialWitness) }) {
             let id = evidence.remove(at: index).subject
             guard var record = table[id], needsExitProof(record) else { continue }
             if record.state.isLiving {
-                declareDead(id, isProven: true, hasLocalProof: isOnLocalHost(record), at: now, into: &effects)
+                declareDead(id, isExitProven: true, hasLocalProof: isOnLocalHost(record), at: now, into: &effects)
             } else {
                 record.isExitProven = true
                 record.hasLocalExitProof = isOnLocalHost(record)

@@ -13,8 +13,8 @@ struct LocalHealth: Hashable, Sendable {
         self.levels = levels
     }
 
-    mutating func worsen(by points: Int = 1) { score = min(score + points, levels - 1) }
-    mutating func improve() { score = max(score - 1, 0) }
+    mutating func worsenScore(by points: Int = 1) { score = min(score + points, levels - 1) }
+    mutating func improveScore() { score = max(score - 1, 0) }
 
     func scaledByHealthScore(_ duration: Duration) -> Duration { score == 0 ? duration : duration * (score + 1) }
 }

@@ -1,6 +1,6 @@
-/// Returns the natural logarithm. The standard library has no such function, and the platforms' versions differ in the
-/// last digit.
-func logarithm(_ value: Double) -> Double {
+/// Returns the natural logarithm, with the same result on every platform. The Swift standard library has no such
+/// function, and the C libraries' versions differ in the last digit.
+func naturalLogarithm(_ value: Double) -> Double {
     precondition(value > 0 && value.isFinite, "The logarithm needs a positive, finite value.")
     // Uses ln(m 2^e) = e ln 2 + 2 artanh((m - 1) / (m + 1)). Each term of the series is at least 9 times smaller than
     // the previous term.

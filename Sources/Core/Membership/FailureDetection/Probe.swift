@@ -6,7 +6,8 @@ struct Probe: Hashable, Sendable {
     let target: NodeID
     let sequence: UInt32
     let startedAt: Instant
-    /// The time at which helpers are requested to ping the target. Nil after the requests were sent.
+    /// The time at which other members are requested to ping the target, if the direct ping is still unacknowledged.
+    /// Nil after those requests were sent.
     var directDeadline: Instant?
     /// The time at which the probe fails.
     var end: Instant
@@ -17,7 +18,7 @@ struct Probe: Hashable, Sendable {
 
     var deadline: Instant { min(directDeadline ?? end, end) }
 
-    mutating func postpone(by gap: Duration) {
+    mutating func postponeDeadlines(by gap: Duration) {
         directDeadline = directDeadline.map { $0 + gap }
         end += gap
     }
@@ -28,12 +29,13 @@ struct RelayedProbe: Hashable, Sendable {
     let target: NodeID
     /// The sequence number of this node's ping to the target.
     let sequence: UInt32
-    /// The address of the requesting member, which identifies its request by `originSequence`.
+    /// The address of the member that requested the ping. That member identifies its request by `originSequence`.
     let origin: Address
     let originSequence: UInt32
-    /// The time at which a nack is sent to the origin. Nil if no nack is pending.
+    /// The time at which this node reports to the requesting member that the target has not responded (a nack). Nil if
+    /// no nack is pending.
     var nackDeadline: Instant?
-    /// The time after which an ack is no longer useful to the origin.
+    /// The time after which the target's acknowledgment is no longer useful to the member that requested the ping.
     let end: Instant
 
     var deadline: Instant { min(nackDeadline ?? end, end) }

@@ -23,7 +23,7 @@ struct ProbeOrder: Hashable, Sendable {
         if index < cursor { cursor -= 1 }
     }
 
-    mutating func next(using random: inout SeededGenerator) -> NodeName? {
+    mutating func nextMemberToProbe(using random: inout SeededGenerator) -> NodeName? {
         guard !names.isEmpty else { return nil }
         if cursor >= names.count {
             names.shuffle(using: &random)

@@ -22,9 +22,10 @@ struct ProbeTable: Sendable {
         return earliest
     }
 
-    /// Postpones this node's probes after a pause, and drops the relayed pings, whose origins have stopped waiting.
-    mutating func compensateForPause(of gap: Duration) {
-        for index in own.indices { own[index].postpone(by: gap) }
+    /// Postpones this node's probes by the time for which the process was paused. Drops the pings relayed for other
+    /// members, because those members have stopped waiting.
+    mutating func compensateForPause(of pauseDuration: Duration) {
+        for index in own.indices { own[index].postponeDeadlines(by: pauseDuration) }
         relayed.removeAll()
     }
 
@@ -36,32 +37,39 @@ struct ProbeTable: Sendable {
     // MARK: Own probes
 
     /// Returns the position in `own` of the member's probe, or nil if none is in progress.
-    func index(of target: NodeID) -> Int? { own.firstIndex { $0.target == target } }
+    func indexOfOwnProbe(for target: NodeID) -> Int? { own.firstIndex { $0.target == target } }
 
     /// Adds a probe and returns its sequence number. Returns nil if the member is being probed or the table is full.
-    mutating func startProbe(of target: NodeID, at now: Instant, timeout: Duration, duration: Duration) -> UInt32? {
-        guard own.count < GossipLimits.probes, index(of: target) == nil else { return nil }
+    mutating func startProbe(of target: NodeID, at now: Instant, directTimeout: Duration, totalDuration: Duration)
+        -> UInt32?
+    {
+        guard own.count < GossipLimits.probes, indexOfOwnProbe(for: target) == nil else { return nil }
         let sequence = allocateSequenceNumber()
         own.append(
             Probe(
-                target: target, sequence: sequence, startedAt: now, directDeadline: now + timeout, end: now + duration))
+                target: target, sequence: sequence, startedAt: now, directDeadline: now + directTimeout,
+                end: now + totalDuration))
         return sequence
     }
 
-    mutating func setDirectDeadline(_ deadline: Instant?, at index: Int) { own[index].directDeadline = deadline }
+    mutating func setDirectDeadline(_ deadline: Instant?, forProbeAt index: Int) {
+        own[index].directDeadline = deadline
+    }
 
-    mutating func setHelpers(_ helpers: [NodeName], at index: Int) { own[index].helpers = helpers }
+    mutating func setHelpers(_ helpers: [NodeName], forProbeAt index: Int) { own[index].helpers = helpers }
 
-    /// Records a nack, unless it is a duplicate or its sender is not a helper of the probe.
-    mutating func recordNack(_ sequence: UInt32, from sender: NodeName) {
+    /// Records a nack, which reports that another member's ping to the target got no response. Ignores duplicates, and
+    /// senders that were not requested to ping the target.
+    mutating func recordNack(sequence: UInt32, from sender: NodeName) {
         guard let index = own.firstIndex(where: { $0.sequence == sequence }), own[index].helpers.contains(sender),
             !own[index].nacks.contains(sender)
         else { return }
         own[index].nacks.append(sender)
     }
 
-    /// Removes and returns the probe that an ack completes. The ack must come from the target or from a helper.
-    mutating func takeAcknowledged(_ sequence: UInt32, of member: NodeID, from sender: NodeID) -> Probe? {
+    /// Removes and returns the probe that an ack completes. Returns nil if no probe matches, or if the sender is
+    /// neither the target nor a member that was requested to ping the target.
+    mutating func takeAcknowledgedProbe(sequence: UInt32, of member: NodeID, from sender: NodeID) -> Probe? {
         guard let index = own.firstIndex(where: { $0.sequence == sequence }), own[index].target == member,
             sender == member || own[index].helpers.contains(sender.name)
         else { return nil }
@@ -70,7 +78,7 @@ struct ProbeTable: Sendable {
     }
 
     /// Removes and returns the probes that have ended without an ack.
-    mutating func takeFailed(at now: Instant) -> [Probe] {
+    mutating func takeFailedProbes(at now: Instant) -> [Probe] {
         let failed = own.filter { $0.end <= now }
         if !failed.isEmpty { own.removeAll { $0.end <= now } }
         return failed
@@ -84,16 +92,18 @@ struct ProbeTable: Sendable {
 
     mutating func addRelay(_ relay: RelayedProbe) { relayed.append(relay) }
 
-    /// Removes and returns the relayed ping that an ack completes. The ack must come from the target itself.
-    mutating func takeAcknowledgedRelay(_ sequence: UInt32, of member: NodeID, from sender: NodeID) -> RelayedProbe? {
+    /// Removes and returns the relayed ping that an ack completes. Returns nil if no relayed ping matches, or if the
+    /// ack is not from the ping's target.
+    mutating func takeAcknowledgedRelay(sequence: UInt32, of member: NodeID, from sender: NodeID) -> RelayedProbe? {
         guard let index = relayed.firstIndex(where: { $0.sequence == sequence }), relayed[index].target == member,
             sender == member
         else { return nil }
         return relayed.remove(at: index)
     }
 
-    /// Returns the relayed pings whose origins need a nack now, and removes the relayed pings that have ended.
-    mutating func advanceRelays(to now: Instant) -> [RelayedProbe] {
+    /// Returns the relayed pings whose targets have not responded in time, so that the requesting members need a nack.
+    /// Also removes the relayed pings that have expired.
+    mutating func takeRelaysNeedingNack(at now: Instant) -> [RelayedProbe] {
         guard !relayed.isEmpty else { return [] }
         var overdue: [RelayedProbe] = []
         for index in relayed.indices where relayed[index].nackDeadline.map({ $0 <= now }) ?? false {

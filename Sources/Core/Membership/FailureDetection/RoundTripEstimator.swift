@@ -17,9 +17,9 @@ struct RoundTripEstimator: Hashable, Sendable {
     var median: Duration { .milliseconds(ordered.isEmpty ? 0 : ordered[ordered.count / 2]) }
 
     /// Adds a round-trip time, and returns whether the median changed.
-    mutating func addSample(_ duration: Duration) -> Bool {
+    mutating func addSampleAndCheckMedianChanged(_ roundTrip: Duration) -> Bool {
         let before = ordered.isEmpty ? 0 : ordered[ordered.count / 2]
-        let sample = duration.milliseconds
+        let sample = roundTrip.milliseconds
         if recent.count < Self.sampleCount {
             recent.append(sample)
         } else if recent[oldest] == sample {

@@ -17,13 +17,15 @@ struct Suspicion: Hashable, Sendable {
     private(set) var deadline: Instant
     let shortest: Duration
     let longest: Duration
-    /// The number of confirmations (K) that reduce the timeout to `shortest`. 0 in a two-node cluster.
+    /// The number of other members (K) that must confirm the suspicion to reduce its timeout to `shortest`. Zero in a
+    /// two-node cluster.
     let confirmationsNeeded: Int
-    /// The first accuser, followed by the confirming members. At most `confirmationsNeeded + 1` names.
+    /// The member that raised the suspicion, followed by the members that confirmed it. At most `confirmationsNeeded +
+    /// 1` names.
     private(set) var accusers: [NodeName]
-    /// Whether an accuser has an exit proof.
+    /// Whether one of the accusing members has observed that the suspect's process exited.
     private(set) var hasProof = false
-    /// The minimum time that a late confirmation leaves the suspect to refute.
+    /// The minimum time that the suspect still has to refute the suspicion after a confirmation arrives.
     let grace: Duration
 
     init(
@@ -44,14 +46,15 @@ struct Suspicion: Hashable, Sendable {
     var confirmations: Int { min(confirmationsNeeded, accusers.count - 1 + (hasProof ? 1 : 0)) }
 
     /// Records a confirmation from `accuser`. Returns true if the confirmation is new and should be gossiped.
-    mutating func confirm(by accuser: NodeName, at now: Instant) -> Bool {
+    mutating func addConfirmationIfNew(from accuser: NodeName, at now: Instant) -> Bool {
         guard accusers.count <= confirmationsNeeded, !accusers.contains(accuser) else { return false }
         accusers.append(accuser)
         shortenDeadline(at: now)
         return true
     }
 
-    /// Records that an accuser has an exit proof, which counts as one more confirmation.
+    /// Records that an accusing member has observed the exit of the suspect's process. The observation counts as one
+    /// more confirmation.
     mutating func recordExitProof(at now: Instant) {
         hasProof = true
         shortenDeadline(at: now)
@@ -63,13 +66,14 @@ struct Suspicion: Hashable, Sendable {
 
     private var timeout: Duration {
         guard confirmationsNeeded > 0 else { return shortest }
-        let fraction = logarithm(Double(confirmations + 1)) / logarithm(Double(confirmationsNeeded + 1))
+        let fraction = naturalLogarithm(Double(confirmations + 1)) / naturalLogarithm(Double(confirmationsNeeded + 1))
         return max(shortest, longest - (longest - shortest) * fraction)
     }
 
-    /// Extends the timer by the length of a local pause, because a refutation may be waiting unread in the socket.
-    mutating func postpone(by gap: Duration) {
-        startedAt += gap
-        deadline += gap
+    /// Delays the timer after this process was paused, because the suspect's refutation may be waiting unread in the
+    /// socket.
+    mutating func postpone(by delay: Duration) {
+        startedAt += delay
+        deadline += delay
     }
 }

@@ -1,22 +1,25 @@
 public import ApusPrimitives
 
-/// One gossip datagram: the sender and its load, a body, and as many rumors as fit.
+/// One gossip datagram: the sender and its load, a body, and as many membership updates (rumors) as fit.
 public struct GossipMessage: Hashable, Sendable {
     public enum Body: Hashable, Sendable {
-        /// Requests an `ack`. Only `target` itself responds, not another generation or a process that now has its
-        /// address.
+        /// Requests an `ack` from `target`. A receiver with any other node ID, such as a restarted process at the same
+        /// address, sends no ack.
         case ping(sequence: UInt32, target: NodeID)
         /// Requests that the receiver ping `target` at `address` and relay the ack, or send a `nack` if no ack arrives
         /// in time.
         indirect case pingRequest(sequence: UInt32, target: NodeID, address: Address)
-        /// Confirms that `of` is alive, sent directly or relayed by a helper. `sequence` matches the ping or the ping
-        /// request.
+        /// Confirms that the member `of` is alive. Sent by that member, or relayed by a member that pinged it on
+        /// request. `sequence` is the number from the ping or ping request.
         case ack(sequence: UInt32, of: NodeID)
-        /// Reports that the helper is alive but the target has not responded yet (Lifeguard, section IV-A).
+        /// Responds to a ping request: the sender is alive, but the ping's target has not responded yet (Lifeguard,
+        /// section IV-A).
         case nack(sequence: UInt32)
-        /// Introduces the sender, whose own alive rumor comes first, and requests a `welcome`.
+        /// Introduces the sender and requests a `welcome`. The first rumor in the message announces that the sender is
+        /// alive.
         case join
-        /// Responds to a join with rumors about as many members as fit. The remaining members follow by push-pull.
+        /// Responds to a join with as many members as fit in the datagram. The joining node gets the remaining members
+        /// by exchanging full member lists over TCP.
         case welcome
         /// Carries only rumors.
         case gossip
@@ -26,7 +29,7 @@ public struct GossipMessage: Hashable, Sendable {
     /// The first half of the sender's cluster ID, or 0 if the sender has no cluster yet.
     public var cluster: UInt64
     public var load: LoadDigest
-    /// The number of the view that the sender has installed, or 0 if there is none.
+    /// The number of the cluster view that the sender has installed, or 0 if the sender has no view.
     public var viewNumber: UInt64
     public var body: Body
     public var rumors: [Rumor]
@@ -51,8 +54,8 @@ extension GossipMessage {
     public static let encryptionOverheadBytes = 40
     /// The maximum encoded size of a message before encryption.
     public static let maximumBytes = Limits.datagramBytes - encryptionOverheadBytes
-    /// The maximum number of rumors per message. More would not fit even at the smallest size, and this count encodes
-    /// in one byte.
+    /// The maximum number of rumors per message. A datagram has no space for more, even if every rumor has the minimum
+    /// size. The limit also lets the rumor count be encoded in one byte.
     public static let maximumRumors = 112
 
     /// The size of the header: the magic number, the version and the hash of the cluster name.
@@ -66,7 +69,7 @@ extension GossipMessage {
 
     /// The encoded size without the rumors, but including the byte for the rumor count.
     var encodedBytesWithoutRumors: Int {
-        Self.headerBytes + sender.encodedBytes + 16 + varintBytes(viewNumber) + body.encodedBytes + 1
+        Self.headerBytes + sender.encodedBytes + 16 + varintByteCount(of: viewNumber) + body.encodedBytes + 1
             + (cluster == 0 ? 0 : Self.clusterBytes)
     }
 }
@@ -85,7 +88,7 @@ extension GossipMessage.Body {
 
 extension Rumor {
     var encodedBytes: Int {
-        let common = 1 + subject.encodedBytes + varintBytes(UInt64(incarnation.rawValue))
+        let common = 1 + subject.encodedBytes + varintByteCount(of: UInt64(incarnation.rawValue))
         switch self {
         case .alive(_, _, let profile): return common + profile.encodedBytes
         case .suspect(_, _, let accuser, _), .dead(_, _, let accuser, _): return common + accuser.encodedBytes
@@ -103,7 +106,7 @@ extension NodeID {
 }
 
 extension Address {
-    var encodedBytes: Int { varintBytes(UInt64(host.utf8.count)) + host.utf8.count + 2 }
+    var encodedBytes: Int { varintByteCount(of: UInt64(host.utf8.count)) + host.utf8.count + 2 }
 }
 
 extension MemberProfile {
@@ -111,4 +114,4 @@ extension MemberProfile {
 }
 
 /// Returns the length of `value` in LEB128 encoding.
-func varintBytes(_ value: UInt64) -> Int { max(1, (UInt64.bitWidth - value.leadingZeroBitCount + 6) / 7) }
+func varintByteCount(of value: UInt64) -> Int { max(1, (UInt64.bitWidth - value.leadingZeroBitCount + 6) / 7) }

@@ -20,8 +20,8 @@ extension GossipProtocol {
             remaining -= rumor.encodedBytes
             message.rumors.append(rumor)
         }
-        message.rumors += queue.selectRumors(
-            fitting: remaining, retransmitLimit: settings.retransmitLimit(members: livingCount),
+        message.rumors += queue.takeRumorsToSend(
+            maxBytes: remaining, retransmitLimit: settings.retransmitLimit(memberCount: livingCount),
             excluding: message.rumors)
         effects.append(.send(message, to: address))
     }
@@ -30,25 +30,27 @@ extension GossipProtocol {
         effects.append(.send(message, to: address))
     }
 
-    /// Sends the pending rumors and this node's load to up to `fanout` random living members. Skips members with exit
-    /// evidence, because each rumor has a limited number of transmissions.
+    /// Sends the pending rumors and this node's load to up to `memberCount` random living members. Skips members whose
+    /// process has probably exited, because each rumor is sent only a limited number of times.
     ///
-    /// - Parameter excluded: The table index of a member to skip.
-    mutating func sendGossip(toAtMost fanout: Int, except excluded: Int? = nil, into effects: inout [Effect]) {
+    /// - Parameter excluded: The table index of a member to skip, or nil to skip none.
+    mutating func sendGossip(
+        toAtMost memberCount: Int, exceptMemberAt excluded: Int? = nil, into effects: inout [Effect]
+    ) {
         let count = table.livingCount
         guard count > 0 else { return }
-        func isExcludedRecipient(at index: Int) -> Bool {
+        func isExcludedRecipient(memberAt index: Int) -> Bool {
             index == excluded || !evidence.isEmpty && evidence.contains { $0.subject == table.rows[index].id }
         }
-        var candidates = table.livingIndices.count { !isExcludedRecipient(at: $0) }
-        var remaining = min(fanout, candidates)
-        // Samples uniformly (Knuth's algorithm S). Starts at a random position, because later recipients may get fewer
-        // rumors.
+        var candidates = table.livingIndices.count { !isExcludedRecipient(memberAt: $0) }
+        var remaining = min(memberCount, candidates)
+        // Samples the recipients uniformly (Knuth's algorithm S). The scan starts at a random position, because the
+        // later recipients may get fewer rumors.
         var position = Int.random(in: 0..<count, using: &random)
         while remaining > 0 {
             let index = table.livingIndices[position]
             position = position + 1 < count ? position + 1 : 0
-            if isExcludedRecipient(at: index) { continue }
+            if isExcludedRecipient(memberAt: index) { continue }
             if remaining == candidates || Int.random(in: 0..<candidates, using: &random) < remaining {
                 send(.gossip, to: table.rows[index].profile.gossip, into: &effects)
                 remaining -= 1
@@ -64,7 +66,7 @@ extension GossipProtocol {
             sender: own.id, cluster: cluster, load: own.load, viewNumber: own.viewNumber, body: .welcome,
             rumors: [ownRumor])
         var remaining = GossipMessage.maximumBytes - message.encodedBytes
-        for index in pickRandom(GossipMessage.maximumRumors - 1, of: table.livingIndices) {
+        for index in pickRandomMemberIndices(count: GossipMessage.maximumRumors - 1, from: table.livingIndices) {
             let rumor = Rumor(table.rows[index], reportedBy: own.id.name)
             guard rumor.encodedBytes <= remaining else { continue }
             remaining -= rumor.encodedBytes
@@ -74,7 +76,7 @@ extension GossipProtocol {
     }
 
     /// Returns up to `count` of the table indices in `candidates`, in random order.
-    mutating func pickRandom(_ count: Int, of candidates: [Int]) -> ArraySlice<Int> {
+    mutating func pickRandomMemberIndices(count: Int, from candidates: [Int]) -> ArraySlice<Int> {
         var remaining = candidates
         let taken = min(count, remaining.count)
         for position in 0..<taken {
@@ -85,7 +87,7 @@ extension GossipProtocol {
 
     /// Counts one unsolicited reply against this period's budget, and returns false if the budget is exhausted. The
     /// budget prevents the node from amplifying a flood of invalid messages.
-    mutating func consumeReplyBudget() -> Bool {
+    mutating func tryConsumeReplyBudget() -> Bool {
         guard unsolicitedReplies < GossipLimits.unsolicitedReplies else { return false }
         unsolicitedReplies += 1
         return true

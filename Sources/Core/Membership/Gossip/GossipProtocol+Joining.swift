@@ -2,19 +2,20 @@ import ApusPrimitives
 
 /// Handles joining, leaving and rejoining the cluster.
 extension GossipProtocol {
-    mutating func join(_ addresses: [Address], at now: Instant, into effects: inout [Effect]) {
+    mutating func join(seeds addresses: [Address], at now: Instant, into effects: inout [Effect]) {
         joins.addSeeds(addresses)
         guard phase == .active else { return }
         sendJoins(to: nonMemberAddresses(among: addresses), into: &effects)
-        if table.livingCount == 0 { joins.startBackoff(at: now, settings) }
+        if table.livingCount == 0 { joins.startBackoff(at: now, settings: settings) }
     }
 
-    /// Retries joining. A node without peers contacts all seeds and dead members. A node with peers contacts a few of
-    /// them, so that a partition eventually heals.
-    mutating func rejoin(at now: Instant, into effects: inout [Effect]) {
+    /// Sends join messages again. A node without peers contacts all seeds and dead members. A node with peers contacts
+    /// only a few of those addresses, which is enough to heal a partition eventually.
+    mutating func retryJoin(at now: Instant, into effects: inout [Effect]) {
         let dead = table.rows.filter { $0.state == .dead }.sorted { $0.since > $1.since }
         let candidates = nonMemberAddresses(among: joins.seeds + dead.map(\.profile.gossip))
-        let targets = joins.beginAttempt(among: candidates, hasPeers: table.livingCount > 0, at: now, settings)
+        let targets = joins.takeAddressesToContact(
+            among: candidates, hasPeers: table.livingCount > 0, at: now, settings: settings)
         sendJoins(to: targets, into: &effects)
     }
 
@@ -28,8 +29,8 @@ extension GossipProtocol {
         return found
     }
 
-    /// Sends a join to each address. The join names any member at that address that this node considers dead, so that
-    /// one of the two nodes immediately rejoins under a new generation.
+    /// Sends a join message to each address. If this node considers a member at that address dead, the message includes
+    /// that fact, so that one of the two nodes immediately rejoins under a new generation.
     private mutating func sendJoins(to addresses: [Address], into effects: inout [Effect]) {
         for address in addresses.prefix(GossipLimits.seeds) {
             joins.awaitsWelcome = true
@@ -41,12 +42,14 @@ extension GossipProtocol {
 
     // MARK: Push-pull
 
-    mutating func beginPushPull(at now: Instant, into effects: inout [Effect]) {
+    mutating func startPushPullExchange(at now: Instant, into effects: inout [Effect]) {
         timers.nextPushPull = now + settings.pushPullInterval
         let horizon = now - settings.tombstoneLifetime
         table.removeTombstones { $0.since < horizon }
         let candidates = table.livingIndices.filter { table.rows[$0].state == .alive }
-        if let peer = pickRandom(1, of: candidates).first { effects.append(.pushPull(table.rows[peer].id)) }
+        if let peer = pickRandomMemberIndices(count: 1, from: candidates).first {
+            effects.append(.pushPull(table.rows[peer].id))
+        }
     }
 
     mutating func mergeRemoteState(
@@ -55,28 +58,29 @@ extension GossipProtocol {
         guard phase == .active, peer.name != own.id.name else { return }
         let source = RumorSource(id: peer, viewNumber: records.first { $0.id == peer }?.viewNumber ?? 0)
         let isAccused = records.contains { $0.id == own.id && !$0.state.isLiving }
-        if let index = table.index(of: peer.name), isEndedGeneration(peer, row: index) {
-            if isAccused, !outranks(source) { acceptOwnDeath(declaredBy: source, into: &effects) }
+        if let index = table.index(of: peer.name), isEndedGeneration(peer, inRowAt: index) {
+            if isAccused, !winsMutualDeathClaim(against: source) { acceptOwnDeath(declaredBy: source, into: &effects) }
             return
         }
-        guard !isAccused || table[peer] != nil || !outranks(source) else { return }
+        guard !isAccused || table[peer] != nil || !winsMutualDeathClaim(against: source) else { return }
         var corrections: [Rumor] = []
         for record in records.prefix(settings.members + GossipLimits.tombstones) {
             applyRumor(
                 Rumor(record, reportedBy: peer.name), from: source, corrections: &corrections, at: now, into: &effects)
             if record.id.name != own.id.name { mergeTombstoneOrLoad(record, at: now, into: &effects) }
         }
-        if !corrections.isEmpty, let address = table[peer]?.profile.gossip, consumeReplyBudget() {
+        if !corrections.isEmpty, let address = table[peer]?.profile.gossip, tryConsumeReplyBudget() {
             send(.gossip, to: address, leadingRumors: corrections, into: &effects)
         }
     }
 
-    /// Merges the parts of a record that rumors do not carry: the tombstone of an unknown generation, or a more recent
-    /// load.
+    /// Merges the parts of a peer's member record that rumors do not carry: the record of a dead or departed process
+    /// that this node never knew (a tombstone), or a more recent load report.
     private mutating func mergeTombstoneOrLoad(_ record: MemberRecord, at now: Instant, into effects: inout [Effect]) {
         let index = table.index(of: record.id.name)
         if !record.state.isLiving {
-            // A tombstone keeps its age when it is copied. Otherwise, it would circulate forever.
+            // The copied record of a dead member keeps its original age. Otherwise, nodes would pass it back and forth
+            // and it would never expire.
             let since = min(record.since, now)
             guard index.map({ table.rows[$0].id.generation < record.id.generation }) ?? true,
                 since >= now - settings.tombstoneLifetime
@@ -89,7 +93,9 @@ extension GossipProtocol {
             guard let heardAt = record.reportedAt.map({ min($0, now) }),
                 table.rows[index].reportedAt.map({ heardAt > $0 }) ?? true
             else { return }
-            if table.updateLoad(record.load, viewNumber: record.viewNumber, of: index, at: heardAt) {
+            if table.storeLoadIfChanged(
+                record.load, viewNumber: record.viewNumber, forMemberAt: index, reportedAt: heardAt)
+            {
                 effects.append(.loadChanged(record.id, record.load, viewNumber: record.viewNumber))
             }
         }
@@ -123,7 +129,8 @@ extension GossipProtocol {
     }
 
     /// Restarts the protocol under a new generation. Keeps the living members, and restarts the suspicion timers.
-    /// Removes the dead members and contacts them again, because this node may have been the one that was partitioned.
+    /// Removes the members that this node considers dead and contacts their addresses, because they may be alive and
+    /// this node may have been partitioned.
     mutating func restart(as id: NodeID, at now: Instant, into effects: inout [Effect]) {
         precondition(
             id.name == own.id.name && id.generation > own.id.generation,
@@ -143,10 +150,10 @@ extension GossipProtocol {
         let dead = table.rows.filter { $0.state == .dead }.map(\.profile.gossip)
         table.removeTombstones { $0.state == .dead }
         timers.nextPeriod = now
-        joins.scheduleRegularAttempt(at: now, settings)
+        joins.scheduleAttemptAfterRejoinInterval(at: now, settings: settings)
         timers.nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
         queue.enqueue(ownRumor)
         timers.requestUrgentGossip()
-        join(joins.seeds + dead, at: now, into: &effects)
+        join(seeds: joins.seeds + dead, at: now, into: &effects)
     }
 }

@@ -16,7 +16,7 @@ extension GossipProtocol {
     ) {
         guard rumor.subject == own.id else {
             if rumor.subject.generation > own.id.generation {
-                handleLaterGeneration(rumor, at: now, into: &effects)
+                handleRumorOfLaterOwnGeneration(rumor, at: now, into: &effects)
             } else if rumor.state.isLiving {
                 corrections.append(ownRumor)
             }
@@ -25,13 +25,13 @@ extension GossipProtocol {
         guard phase == .active else { return }
         switch rumor {
         case .alive(_, let incarnation, _):
-            // Only this node should raise its incarnation. But if a higher one is circulating, peers would ignore lower
-            // ones.
-            if incarnation > own.incarnation { announceAlive(above: incarnation) }
+            // Only this node should raise its own incarnation number. If a higher number is circulating anyway, this
+            // node must exceed it, or peers would ignore its announcements.
+            if incarnation > own.incarnation { announceAlive(withIncarnationAbove: incarnation) }
         case .suspect(_, let incarnation, _, _):
             if incarnation >= own.incarnation {
-                pacing.health.worsen()
-                announceAlive(above: incarnation)
+                pacing.health.worsenScore()
+                announceAlive(withIncarnationAbove: incarnation)
             }
             corrections.append(ownRumor)
         case .dead, .left:
@@ -40,14 +40,14 @@ extension GossipProtocol {
     }
 
     /// Handles a rumor about a later generation of this node's name.
-    mutating func handleLaterGeneration(_ rumor: Rumor, at now: Instant, into effects: inout [Effect]) {
-        if rumor.state.isLiving || !supersedeGeneration(rumor.subject, into: &effects) {
-            recordNameConflict(rumor.subject, isConfirmed: false, at: now, into: &effects)
+    mutating func handleRumorOfLaterOwnGeneration(_ rumor: Rumor, at now: Instant, into effects: inout [Effect]) {
+        if rumor.state.isLiving || !tryRequestRestart(aboveGenerationOf: rumor.subject, into: &effects) {
+            recordNameConflict(with: rumor.subject, isConfirmed: false, at: now, into: &effects)
         }
     }
 
     /// Gossips that this node is alive, with an incarnation higher than `incarnation`.
-    mutating func announceAlive(above incarnation: Incarnation) {
+    mutating func announceAlive(withIncarnationAbove incarnation: Incarnation) {
         own.incarnation = max(own.incarnation, incarnation).next
         queue.enqueue(ownRumor)
         timers.requestUrgentGossip()
@@ -59,14 +59,15 @@ extension GossipProtocol {
         effects.append(.declaredDead(by: source.id))
     }
 
-    func declaresSelfDead(_ rumor: Rumor) -> Bool { rumor.subject == own.id && !rumor.state.isLiving }
+    func isRumorOfOwnDeath(_ rumor: Rumor) -> Bool { rumor.subject == own.id && !rumor.state.isLiving }
 
-    /// Returns whether this node wins when it and `source` each consider the other dead. Both nodes compute the same
-    /// winner.
+    /// Returns whether this node may keep running when this node and `source` each consider the other dead. Both nodes
+    /// compute the same winner.
     ///
-    /// The higher view number wins, unless the gap shows that the higher view was forced. A side that kept running
-    /// without the forced view is the majority, and wins.
-    func outranks(_ source: RumorSource) -> Bool {
+    /// The higher view number wins, and the lower name breaks a tie. A gap of at least `Limits.minimumForcedLead` shows
+    /// that the higher view was forced. The lower view number then wins, because the side that kept running without a
+    /// forced view is the majority.
+    func winsMutualDeathClaim(against source: RumorSource) -> Bool {
         guard source.viewNumber != own.viewNumber else { return own.id.name < source.id.name }
         let isAhead = own.viewNumber > source.viewNumber
         let gap = isAhead ? own.viewNumber - source.viewNumber : source.viewNumber - own.viewNumber
@@ -75,7 +76,7 @@ extension GossipProtocol {
 
     /// Handles a message from another process that uses this node's name. Anyone can forge a single datagram, so the
     /// conflict is confirmed only when that process acknowledges a ping.
-    mutating func handleMessageFromOwnName(
+    mutating func handleMessageFromNodeWithSameName(
         _ message: GossipMessage, from address: Address, at now: Instant, into effects: inout [Effect]
     ) {
         let sender = message.sender
@@ -84,10 +85,11 @@ extension GossipProtocol {
             return send(.ack(sequence: sequence, of: own.id), to: address, into: &effects)
         }
         if case .ack(let sequence, sender) = message.body, sequence == nameConflict?.sequence {
-            return recordNameConflict(sender, isConfirmed: true, at: now, into: &effects)
+            return recordNameConflict(with: sender, isConfirmed: true, at: now, into: &effects)
         }
-        recordNameConflict(sender, isConfirmed: false, at: now, into: &effects)
-        guard let known = nameConflict, known.generation == sender.generation, !known.isReported, consumeReplyBudget()
+        recordNameConflict(with: sender, isConfirmed: false, at: now, into: &effects)
+        guard let known = nameConflict, known.generation == sender.generation, !known.isReported,
+            tryConsumeReplyBudget()
         else { return }
         // Reuses the sequence number, because the other process may send more messages before its ack arrives.
         let sequence = known.sequence ?? probes.allocateSequenceNumber()
@@ -100,7 +102,8 @@ extension GossipProtocol {
     /// Rumors alone may describe a process that has exited, if this node has a new disk and its clock was set back.
     /// Peers soon detect that exit, and this node then supersedes the generation. The conflict is real if the
     /// generation responds itself, or is still considered alive after `nameConflictTimeout`.
-    mutating func recordNameConflict(_ id: NodeID, isConfirmed: Bool, at now: Instant, into effects: inout [Effect]) {
+    mutating func recordNameConflict(with id: NodeID, isConfirmed: Bool, at now: Instant, into effects: inout [Effect])
+    {
         guard id.generation > own.id.generation, id.generation >= nameConflict?.generation ?? own.id.generation else {
             return
         }
@@ -114,11 +117,11 @@ extension GossipProtocol {
         effects.append(.nameTaken(id))
     }
 
-    /// Requests a restart with a generation above `id`, a later generation of this node's name that has ended.
+    /// Requests a restart with a generation above that of `id`, an ended process that had this node's name.
     ///
-    /// - Returns: False if `id` exceeds `Generation.last`. No clock produces such a generation, and it cannot safely be
-    ///   superseded.
-    private mutating func supersedeGeneration(_ id: NodeID, into effects: inout [Effect]) -> Bool {
+    /// - Returns: False if the generation of `id` exceeds `Generation.last`. No clock produces such a generation, and
+    ///   this node cannot safely exceed it.
+    private mutating func tryRequestRestart(aboveGenerationOf id: NodeID, into effects: inout [Effect]) -> Bool {
         guard id.generation <= .last else { return false }
         guard phase == .active, !isDeclaredDead else { return true }
         isDeclaredDead = true
@@ -129,6 +132,6 @@ extension GossipProtocol {
     mutating func changeProfile(to profile: MemberProfile) {
         guard profile != own.profile else { return }
         own.profile = profile
-        announceAlive(above: own.incarnation)
+        announceAlive(withIncarnationAbove: own.incarnation)
     }
 }

@@ -1,15 +1,16 @@
 import ApusPrimitives
 
 extension GossipProtocol {
-    /// The parameters of the gossip protocol. The defaults suit a local network. Values that the papers derive from
-    /// other parameters are derived here too.
+    /// The parameters of the gossip protocol. The defaults suit a local network. Dependent values are computed as in
+    /// the SWIM and Lifeguard papers.
     public struct Settings: Hashable, Sendable {
-        /// The protocol period, in which one member is probed (SWIM: T').
+        /// The protocol period, in which one member is probed (T' in the SWIM paper).
         public var period: Duration = .milliseconds(200)
-        /// The number of helpers that ping a member that did not respond directly (SWIM: k).
+        /// The number of other members that are requested to ping a member that did not respond to a direct ping (k in
+        /// the SWIM paper).
         public var indirectProbes = 3
-        /// The shortest suspicion timeout in probe durations, before scaling by log10 of the member count (Lifeguard:
-        /// alpha).
+        /// The shortest suspicion timeout, as a multiple of the probe duration (alpha in the Lifeguard paper). The
+        /// timeout also grows with log10 of the member count.
         public var suspicionMultiplier = 4
         /// The ratio of the longest suspicion timeout to the shortest. The longest timeout applies if no other member
         /// confirms the suspicion (Lifeguard: beta).
@@ -28,22 +29,24 @@ extension GossipProtocol {
         /// - A suspect is neither notified directly nor probed more often, and must learn of the suspicion by gossip
         ///   (section IV-C, Buddy System).
         public var hasLifeguard = true
-        /// The number of transmissions of a rumor per decimal digit of the member count (SWIM: lambda).
+        /// How many times a rumor is sent, per decimal digit of the member count (lambda in the SWIM paper).
         public var retransmitMultiplier = 4
-        /// The number of members that receive gossip in each period, and immediately when a rumor is urgent.
+        /// The number of random members to which this node gossips in each protocol period. Urgent rumors go to the
+        /// same number of members immediately.
         public var fanout = 3
         public var pushPullInterval: Duration = .seconds(30)
-        /// The interval between attempts to contact seeds and dead members, which never stop. The first attempts come
-        /// sooner; see `joinDelay`.
+        /// The interval between attempts to contact seeds and dead members. The attempts continue indefinitely. A node
+        /// without peers retries sooner at first; see `joinDelay`.
         public var rejoinInterval: Duration = .seconds(10)
         /// The maximum number of living members, including this node. Further nodes are rejected.
         public var members = Limits.members
-        /// How long peers may report a later generation of this node's name as alive before this node concludes that
-        /// another process has the name. Longer than a suspicion lasts on a local network.
+        /// How long peers may keep reporting a later generation of this node's name as alive before this node concludes
+        /// that another running process has the name. The default exceeds the time needed to detect a dead process on a
+        /// local network.
         public var nameConflictTimeout: Duration = .seconds(30)
-        /// The addresses of this machine. Only the local kernel reliably reports that a process has exited, because a
-        /// rejected connection to another machine may be caused by a firewall. If nil, every machine is trusted.
-        public var ownHosts: Set<String>?  // Bound: the addresses of this machine.
+        /// The host addresses of this machine. A rejected connection reliably proves a process's exit only on these
+        /// hosts, because a firewall may reject connections to other machines. Nil treats every host as reliable.
+        public var ownHosts: Set<String>?  // Bound: one entry per address of this machine.
         /// How long dead and left members are remembered and displayed.
         public var tombstoneLifetime: Duration = .seconds(86_400)
 
@@ -52,34 +55,38 @@ extension GossipProtocol {
         /// The number of local health levels. Without Lifeguard there is only one level, so health is always good.
         var localHealthLevels: Int { hasLifeguard ? healthLevels : 1 }
 
-        /// How late a tick must be to indicate that this process was paused.
+        /// How late a timer tick must be for the protocol to conclude that this process was paused.
         public var pauseThreshold: Duration { period / 2 }
 
         /// The interval between transmissions of a leave announcement, and the delay before urgent rumors are sent
         /// again.
         public var urgentInterval: Duration { period / 4 }
 
-        /// Returns the delay before the next join attempt after `attempts` failures. The delay starts at one period and
-        /// doubles up to `rejoinInterval`.
-        func joinDelay(attempts: Int) -> Duration {
-            attempts < 16 ? min(period * (1 << attempts), rejoinInterval) : rejoinInterval
+        /// Returns the delay before the next join attempt. The delay starts at one protocol period, and doubles with
+        /// each failed attempt up to `rejoinInterval`.
+        func joinDelay(failedAttempts: Int) -> Duration {
+            failedAttempts < 16 ? min(period * (1 << failedAttempts), rejoinInterval) : rejoinInterval
         }
 
         /// Returns the number of confirmations that reduce a suspicion to the shortest timeout.
         ///
-        /// - Parameter members: The number of living members, including this node.
-        func confirmationsNeeded(members: Int) -> Int { hasLifeguard ? max(0, min(confirmations, members - 2)) : 0 }
-
-        /// Returns the shortest suspicion timeout for N members: alpha * max(1, log10 N) * probe duration.
-        func minimumSuspicionTimeout(members: Int, at timing: ProbeTiming) -> Duration {
-            timing.probe * suspicionMultiplier * max(1, logarithm(Double(max(members, 1))) / logarithm(10))
+        /// - Parameter memberCount: The number of living members, including this node.
+        func confirmationsNeeded(memberCount: Int) -> Int {
+            hasLifeguard ? max(0, min(confirmations, memberCount - 2)) : 0
         }
 
-        /// Returns how often a rumor is sent among N members: lambda * ceil(log10(N + 1)).
-        func retransmitLimit(members: Int) -> Int {
+        /// Returns the shortest suspicion timeout: `suspicionMultiplier` * max(1, log10 `memberCount`) * the probe
+        /// duration.
+        func minimumSuspicionTimeout(memberCount: Int, timing: ProbeTiming) -> Duration {
+            timing.probe * suspicionMultiplier
+                * max(1, naturalLogarithm(Double(max(memberCount, 1))) / naturalLogarithm(10))
+        }
+
+        /// Returns how many times a rumor is sent: `retransmitMultiplier` * ceil(log10(`memberCount` + 1)).
+        func retransmitLimit(memberCount: Int) -> Int {
             var digits = 1
             var power = 10
-            while power < members + 1 {
+            while power < memberCount + 1 {
                 digits += 1
                 power *= 10
             }
@@ -90,14 +97,15 @@ extension GossipProtocol {
 
 /// The probe timeouts, scaled to the measured round-trip time of the network.
 struct ProbeTiming: Hashable, Sendable {
-    /// The duration of a probe, which is also the unit of suspicion timeouts. Equals the period, or five round trips on
-    /// a slower network, up to ten periods. A probe needs three round trips: one for the direct ping, and two for a
-    /// ping through a helper.
+    /// The duration of a probe, which is also the unit of suspicion timeouts. It is five round trips, but at least one
+    /// protocol period and at most ten. A probe needs three round trips: one for the direct ping, and two for a ping
+    /// relayed by another member.
     let probe: Duration
-    /// The wait for a direct ack before helpers are contacted. Two fifths of the probe duration, which leaves time for
-    /// the helpers' round trips and nacks.
+    /// How long a node waits for a direct ack before it requests other members to ping the target. Two fifths of the
+    /// probe duration, which leaves time for those pings and their responses.
     let timeout: Duration
-    /// The wait before a helper sends a nack, which is 80% of `timeout` (Lifeguard, section IV-A).
+    /// How long a member that relays a ping waits for the target's ack before it sends a nack: 80% of `timeout`
+    /// (Lifeguard, section IV-A).
     let nackDelay: Duration
 
     init(_ settings: GossipProtocol.Settings, roundTrip: Duration) {
@@ -111,19 +119,21 @@ struct ProbeTiming: Hashable, Sendable {
 enum GossipLimits {
     /// The maximum number of dead and left members remembered. The oldest is evicted first.
     static let tombstones = 256
-    /// The maximum number of queued rumors. The most often sent rumor is dropped first.
+    /// The maximum number of queued rumors. When the queue is full, the rumor that has been sent most often is dropped.
     static let rumors = 512
     /// The maximum number of seed addresses. The oldest is dropped first.
     static let seeds = 64
-    /// The maximum number of members with exit evidence that is not proven yet. The oldest evidence is dropped first.
-    /// If more than half of the members have exited, no majority remains to use the evidence.
+    /// The maximum number of members whose process exit has been reported but not confirmed yet. The oldest report is
+    /// dropped first. Half of the members is enough, because no majority remains to act on the reports if more have
+    /// exited.
     static let evidence = Limits.members / 2
-    /// The maximum number of witnesses recorded per exit. One witness is enough, but the proofs of two spread faster.
+    /// The maximum number of members that are recorded as having observed one process's exit. One such report is
+    /// enough, but two spread faster.
     static let witnesses = 2
-    /// The maximum number of foreign nodes remembered for reporting.
+    /// The maximum number of nodes from other clusters that are remembered for reporting.
     static let foreignNodes = 8
-    /// The maximum number of concurrent probes. One starts in each period, and lost connections and exit proofs start
-    /// more.
+    /// The maximum number of concurrent probes. One regular probe starts in each protocol period. Lost connections and
+    /// reported process exits start additional probes.
     static let probes = 32
     /// The maximum number of concurrent relayed pings. Further ping requests get a nack.
     static let relays = 256

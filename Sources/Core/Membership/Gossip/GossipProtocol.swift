@@ -59,7 +59,8 @@ public struct GossipProtocol: Sendable {
     }
 
     let settings: Settings
-    /// The first half of this node's cluster ID, or 0 if the node has no cluster yet. See `ForeignNodes`.
+    /// The upper 64 bits of this node's cluster ID, or 0 if the node has no cluster yet. `ForeignNodes` describes how
+    /// the value is used.
     var cluster: UInt64
     public internal(set) var foreignNodes = ForeignNodes()
     var own: MemberRecord
@@ -76,14 +77,15 @@ public struct GossipProtocol: Sendable {
     var timers = GossipTimers()
     /// The number of unsolicited replies sent in the current period.
     var unsolicitedReplies = 0
-    /// Whether the caller has been notified that this generation must be replaced.
+    /// Whether the protocol has notified its caller that this node must restart under a new generation.
     var isDeclaredDead = false
-    /// The highest known generation of this node's name that is above the node's own generation.
+    /// The highest generation that another process is known to use with this node's name. Nil if no generation above
+    /// this node's own is known.
     var nameConflict: NameConflict?
 
     struct NameConflict: Sendable {
         let generation: Generation
-        /// The sequence number of the ping that checks whether the other process exists.
+        /// The sequence number of the ping that checks whether the other process exists. Nil if no ping has been sent.
         var sequence: UInt32?
         let since: Instant
         /// Whether the `nameTaken` effect has been emitted.
@@ -95,8 +97,10 @@ public struct GossipProtocol: Sendable {
     /// The number of new members rejected because the cluster had reached `Settings.members`.
     public internal(set) var rejectedMembers: UInt64 = 0
 
-    /// - Parameter viewNumber: The number of the view that the node already has. Even the node's first message must
-    ///   show peers that a cluster exists.
+    /// Creates the protocol state of the node `myself`.
+    ///
+    /// - Parameter viewNumber: The number of the view that the node already has, or 0. The node's first message carries
+    ///   this number, which shows peers that a cluster exists.
     public init(
         myself: NodeID, profile: MemberProfile, viewNumber: UInt64 = 0, cluster: ClusterID? = nil,
         settings: Settings = Settings(), seed: UInt64
@@ -127,10 +131,10 @@ public struct GossipProtocol: Sendable {
     /// The living members other than this node, sorted by name.
     public var livingOthers: [MemberRecord] { table.living }
 
-    public func member(_ name: NodeName) -> MemberRecord? { name == own.id.name ? own : table[name] }
+    public func member(named name: NodeName) -> MemberRecord? { name == own.id.name ? own : table[name] }
 
-    /// Returns the records to send in a push-pull exchange, which are the same as `members`.
-    public func fullState() -> [MemberRecord] { members }
+    /// Returns all known members, to send to a peer in an exchange of full member lists (push-pull).
+    public func membersForPushPull() -> [MemberRecord] { members }
 
     /// The number of living members, including this node.
     var livingCount: Int { table.livingCount + 1 }
@@ -150,18 +154,18 @@ public struct GossipProtocol: Sendable {
     // MARK: Events
 
     public mutating func handle(_ event: Event, at now: Instant, into effects: inout [Effect]) {
-        startIfNeeded(at: now)
+        startTimersIfNeeded(at: now)
         compensateForPause(at: now)
         switch event {
-        case .tick: tick(at: now, into: &effects)
+        case .tick: handleDueTimers(at: now, into: &effects)
         case .received(let message, let address): receive(message, from: address, at: now, into: &effects)
-        case .join(let seeds): join(seeds, at: now, into: &effects)
+        case .join(let seeds): join(seeds: seeds, at: now, into: &effects)
         case .leave: leave(at: now)
         case .restart(let id): restart(as: id, at: now, into: &effects)
-        case .exitProof(let id): handleOwnExitProof(of: id, at: now, into: &effects)
+        case .exitProof(let id): recordLocallyObservedExit(of: id, at: now, into: &effects)
         case .connectionLost(let id):
             if phase == .active, let index = table.index(of: id.name), table.rows[index].id == id {
-                startProbe(of: index, at: now, into: &effects)
+                startProbe(ofMemberAt: index, at: now, into: &effects)
             }
         case .portUnreachable(let address): handlePortUnreachable(address, at: now, into: &effects)
         case .loadChanged(let load):
@@ -183,44 +187,44 @@ public struct GossipProtocol: Sendable {
         nextDeadline = earliestDeadline
     }
 
-    private mutating func startIfNeeded(at now: Instant) {
+    private mutating func startTimersIfNeeded(at now: Instant) {
         guard timers.nextPeriod == nil else { return }
         own.since = now
         own.reportedAt = now
         // A random offset prevents nodes that start together from probing in lockstep.
         timers.nextPeriod = now + settings.period * Double.random(in: 0..<1, using: &random)
-        joins.scheduleRegularAttempt(at: now, settings)
+        joins.scheduleAttemptAfterRejoinInterval(at: now, settings: settings)
         timers.nextPushPull = now + settings.pushPullInterval * Double.random(in: 0.5..<1, using: &random)
         queue.enqueue(ownRumor)
         nextDeadline = earliestDeadline
     }
 
-    /// Postpones all deadlines if this process was paused, so that peers are not blamed for responses that it could not
-    /// read.
+    /// Postpones all deadlines if this process was paused, so that this node does not suspect peers whose responses it
+    /// could not read during the pause.
     private mutating func compensateForPause(at now: Instant) {
         guard now > nextDeadline else { return }
         let gap = now - nextDeadline
         guard gap > settings.pauseThreshold else { return }
-        pacing.health.worsen()
+        pacing.health.worsenScore()
         probes.compensateForPause(of: gap)
         for index in suspicions.indices { suspicions[index].postpone(by: gap) }
-        timers.postpone(toAtLeast: now)
-        joins.postpone(toAtLeast: now)
+        timers.postponeOverdueTimers(to: now)
+        joins.postponeOverdueAttempt(to: now)
         if case .leaving(let next, let rounds) = phase { phase = .leaving(next: max(next, now), rounds: rounds) }
     }
 
-    private mutating func tick(at now: Instant, into effects: inout [Effect]) {
+    private mutating func handleDueTimers(at now: Instant, into effects: inout [Effect]) {
         switch phase {
         case .gone: return
         case .leaving: repeatLeaveAnnouncement(at: now)
         case .active:
-            advanceRelayedProbes(at: now, into: &effects)
-            advanceProbes(at: now, into: &effects)
+            sendNacksForOverdueRelays(at: now, into: &effects)
+            handleProbeTimeouts(at: now, into: &effects)
             expireSuspicions(at: now, into: &effects)
             if timers.consumeDueGossipRepeat(at: now) { sendGossip(toAtMost: settings.fanout, into: &effects) }
             if let due = timers.nextPeriod, due <= now { beginProtocolPeriod(at: now, into: &effects) }
-            if joins.nextAttempt <= now { rejoin(at: now, into: &effects) }
-            if timers.nextPushPull <= now { beginPushPull(at: now, into: &effects) }
+            if joins.nextAttempt <= now { retryJoin(at: now, into: &effects) }
+            if timers.nextPushPull <= now { startPushPullExchange(at: now, into: &effects) }
         }
     }
 }

@@ -10,12 +10,14 @@ struct GossipTimers: Sendable {
     /// Whether the current event produced urgent rumors, which are sent when the event has been handled.
     private var hasUrgentRumors = false
 
-    /// The earliest of the times. Nil before the first event.
+    /// The time at which the next protocol period, member list exchange or repeat of urgent rumors is due. Nil before
+    /// the protocol's first event.
     var earliest: Instant? { nextPeriod.map { min($0, nextPushPull, nextRepeat) } }
 
     mutating func requestUrgentGossip() { hasUrgentRumors = true }
 
-    /// Returns whether urgent rumors must be sent now. If so, clears the mark and schedules their repetition.
+    /// Returns whether urgent rumors are waiting to be sent. If so, clears the request and schedules one repeat after
+    /// `interval`.
     mutating func consumeUrgentGossipRequest(at now: Instant, repeatingAfter interval: Duration) -> Bool {
         guard hasUrgentRumors else { return false }
         hasUrgentRumors = false
@@ -30,7 +32,7 @@ struct GossipTimers: Sendable {
         return true
     }
 
-    mutating func postpone(toAtLeast now: Instant) {
+    mutating func postponeOverdueTimers(to now: Instant) {
         nextPeriod = nextPeriod.map { max($0, now) }
         nextPushPull = max(nextPushPull, now)
         nextRepeat = max(nextRepeat, now)

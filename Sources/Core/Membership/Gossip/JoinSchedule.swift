@@ -12,7 +12,7 @@ struct JoinSchedule: Sendable {
     var awaitsWelcome = false
     /// The number of join attempts since this node last had a living peer.
     private var attempts = 0
-    /// The position in the list of seeds and dead members at which the next attempt continues.
+    /// The index of the next address to contact, in the combined list of seeds and dead members.
     private var cursor = 0
 
     mutating func addSeeds(_ addresses: [Address]) {
@@ -20,30 +20,30 @@ struct JoinSchedule: Sendable {
         seeds.removeFirst(max(0, seeds.count - GossipLimits.seeds))
     }
 
-    /// Schedules the first retry of a node without living peers.
-    mutating func startBackoff(at now: Instant, _ settings: GossipProtocol.Settings) {
+    /// Resets the backoff and schedules the first join retry. Called when the node has no living peers.
+    mutating func startBackoff(at now: Instant, settings: GossipProtocol.Settings) {
         attempts = 0
-        nextAttempt = now + settings.joinDelay(attempts: 0)
+        nextAttempt = now + settings.joinDelay(failedAttempts: 0)
     }
 
-    /// Schedules the next attempt after the regular interval.
-    mutating func scheduleRegularAttempt(at now: Instant, _ settings: GossipProtocol.Settings) {
+    /// Schedules the next join attempt for `settings.rejoinInterval` after `now`.
+    mutating func scheduleAttemptAfterRejoinInterval(at now: Instant, settings: GossipProtocol.Settings) {
         nextAttempt = now + settings.rejoinInterval
     }
 
-    mutating func postpone(toAtLeast now: Instant) { nextAttempt = max(nextAttempt, now) }
+    mutating func postponeOverdueAttempt(to now: Instant) { nextAttempt = max(nextAttempt, now) }
 
-    /// Schedules the following attempt, and returns the candidates to contact now: all of them if the node has no
-    /// peers, and otherwise the next few in round-robin order.
-    mutating func beginAttempt(
-        among candidates: [Address], hasPeers: Bool, at now: Instant, _ settings: GossipProtocol.Settings
+    /// Returns the addresses to contact now, and schedules the next join attempt. A node without peers contacts all
+    /// candidates. A node with peers contacts the next few in round-robin order.
+    mutating func takeAddressesToContact(
+        among candidates: [Address], hasPeers: Bool, at now: Instant, settings: GossipProtocol.Settings
     ) -> [Address] {
         guard hasPeers else {
             attempts += 1
-            nextAttempt = now + settings.joinDelay(attempts: attempts)
+            nextAttempt = now + settings.joinDelay(failedAttempts: attempts)
             return candidates
         }
-        scheduleRegularAttempt(at: now, settings)
+        scheduleAttemptAfterRejoinInterval(at: now, settings: settings)
         guard !candidates.isEmpty else { return [] }
         let start = cursor % candidates.count
         cursor = start + min(GossipLimits.rejoinTargets, candidates.count)

@@ -5,11 +5,11 @@ public import ApusPrimitives
 public enum Rumor: Hashable, Sendable {
     /// The member is alive. This rumor originates from the member, which alone may raise its incarnation.
     case alive(NodeID, Incarnation, MemberProfile)
-    /// The accuser `by` got no response from the member. `hasProof` is true if the accuser itself observed the
-    /// process's exit (`ExitEvidence`).
+    /// The member did not respond to the node `by`. `hasProof` is true if that node itself observed the exit of the
+    /// member's process (see `ExitEvidence`).
     case suspect(NodeID, Incarnation, by: NodeName, hasProof: Bool)
-    /// The accuser `by` received no refutation in time. If `isProven` is true, two members observed the process's exit
-    /// instead, or one if no other member remained.
+    /// The node `by` has declared the member dead. If `isProven` is false, a suspicion timed out. If `isProven` is
+    /// true, the process's exit was observed by two members, or by the only remaining member.
     case dead(NodeID, Incarnation, by: NodeName, isProven: Bool)
     /// The member has left the cluster. This rumor originates from the member.
     case left(NodeID, Incarnation)
@@ -39,7 +39,7 @@ public enum Rumor: Hashable, Sendable {
         }
     }
 
-    /// Whether the rumor carries an exit proof from at least one member.
+    /// Whether the rumor states that at least one member observed the exit of the subject's process.
     var hasProof: Bool {
         switch self {
         case .suspect(_, _, _, let hasProof): hasProof

@@ -29,14 +29,14 @@ struct RumorQueue: Hashable, Sendable {
     var rumors: [Rumor] { entries.map(\.rumor) }
 
     mutating func enqueue(_ rumor: Rumor) {
-        entries.removeAll { Self.shouldReplace(with: rumor, queued: $0.rumor) }
+        entries.removeAll { Self.doesRumorReplace(rumor, queuedRumor: $0.rumor) }
         if entries.count >= capacity { entries.removeLast() }
         // The newest unsent rumor has the highest priority.
         entries.insert(Entry(rumor: rumor, bytes: rumor.encodedBytes, order: nextOrder), at: 0)
         nextOrder += 1
     }
 
-    private static func shouldReplace(with rumor: Rumor, queued old: Rumor) -> Bool {
+    private static func doesRumorReplace(_ rumor: Rumor, queuedRumor old: Rumor) -> Bool {
         guard old.subject.name == rumor.subject.name else { return false }
         switch (rumor, old) {
         case (.suspect(let id, let incarnation, let accuser, _), .suspect(let other, let before, let first, _)):
@@ -47,12 +47,15 @@ struct RumorQueue: Hashable, Sendable {
     }
 
     /// Returns the highest-priority rumors that together fit in `budget` bytes, and counts one transmission for each.
-    mutating func selectRumors(fitting budget: Int, retransmitLimit: Int, excluding included: [Rumor] = []) -> [Rumor] {
+    /// Drops the rumors that have reached `retransmitLimit`.
+    mutating func takeRumorsToSend(maxBytes budget: Int, retransmitLimit: Int, excluding alreadyIncluded: [Rumor] = [])
+        -> [Rumor]
+    {
         var selected: [Rumor] = []
         var remaining = budget
-        for index in entries.indices where entries[index].bytes <= remaining && !included.contains(entries[index].rumor)
-        {
-            guard selected.count + included.count < GossipMessage.maximumRumors else { break }
+        for index in entries.indices
+        where entries[index].bytes <= remaining && !alreadyIncluded.contains(entries[index].rumor) {
+            guard selected.count + alreadyIncluded.count < GossipMessage.maximumRumors else { break }
             remaining -= entries[index].bytes
             entries[index].transmissions += 1
             selected.append(entries[index].rumor)

@@ -1,19 +1,19 @@
-/// A size-limited region that a `ByteReader` found in its input. Tests use these regions to fill every limit of every
-/// format, wherever the limit is declared.
+/// A size-limited part of a `ByteReader`'s input, such as a string or a list. Tests use the recorded regions to find
+/// every size limit of a format and fill the input up to that limit.
 @usableFromInline package struct BoundedRegion: Sendable {
     @usableFromInline package enum Kind: Sendable {
         case text
         /// A list whose last element starts at the offset `last`.
         case list(last: Int)
         case number
-        /// The length of a numbered field, which may contain other regions.
+        /// A length-prefixed numbered field, whose content may contain other regions.
         case length
     }
 
     package var kind: Kind
     package var field: String
     package var limit: UInt64
-    /// The byte range of the number itself, or of the length or count prefix.
+    /// The byte range of the region's length or count prefix. For a number, the byte range of the number itself.
     package var head: Range<Int>
     package var body: Range<Int>
 }
@@ -22,17 +22,19 @@ extension ByteReader {
     /// Records a size-limited region for tests. Does nothing in release builds.
     @inlinable @inline(__always)
     mutating func recordBoundedRegion(
-        _ kind: BoundedRegion.Kind, _ field: String, _ limit: some BinaryInteger, from start: Int, _ body: Range<Int>
+        _ kind: BoundedRegion.Kind, fieldName field: String, limit: some BinaryInteger, headOffset start: Int,
+        bodyRange body: Range<Int>
     ) {
         #if DEBUG
-        appendBoundedRegion(kind, field, UInt64(limit), from: start, body)
+        appendBoundedRegion(kind, fieldName: field, limit: UInt64(limit), headOffset: start, bodyRange: body)
         #endif
     }
 
     #if DEBUG
     @usableFromInline
     mutating func appendBoundedRegion(
-        _ kind: BoundedRegion.Kind, _ field: String, _ limit: UInt64, from start: Int, _ body: Range<Int>
+        _ kind: BoundedRegion.Kind, fieldName field: String, limit: UInt64, headOffset start: Int,
+        bodyRange body: Range<Int>
     ) {
         boundedRegions?.append(
             BoundedRegion(kind: kind, field: field, limit: limit, head: start..<body.lowerBound, body: body))

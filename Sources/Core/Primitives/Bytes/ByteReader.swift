@@ -2,9 +2,9 @@
 public enum WireError: Error, Equatable, Sendable {
     /// The input ends in the middle of a value.
     case truncated
-    /// The named field has an invalid value.
+    /// A field has an invalid value. The string is the field's name.
     case invalid(String)
-    /// A count or length in the named field exceeds its limit.
+    /// A field's count or length exceeds its limit. The string is the field's name.
     case tooLarge(String)
     /// Bytes remain after the last field.
     case trailingBytes(Int)
@@ -16,8 +16,8 @@ extension WireError: CustomStringConvertible {
     public var description: String {
         switch self {
         case .truncated: "truncated data"
-        case .invalid(let field): "invalid \(field)"
-        case .tooLarge(let field): "limit exceeded for \(field)"
+        case .invalid(let fieldName): "invalid \(fieldName)"
+        case .tooLarge(let fieldName): "limit exceeded for \(fieldName)"
         case .trailingBytes(let count): "\(count) unexpected trailing \(count == 1 ? "byte" : "bytes")"
         case .unknownField(let number): "unknown required field \(number)"
         }
@@ -29,12 +29,12 @@ extension WireError: CustomStringConvertible {
 ///
 /// The basic operations are `@inlinable`, because codecs in other modules call them for every field of every task.
 ///
-/// Size: each encoded type adds its `read` method in an extension, next to its encoder. The extensions in other modules
+/// Size: each encoded type adds its `readValue` method in an extension, next to its encoder. The extensions in other modules
 /// can advance the position only through checked reads.
 public struct ByteReader: Sendable {
     @usableFromInline let bytes: ArraySlice<UInt8>
     @usableFromInline var position: Int
-    /// The instant to which ages are rebased.
+    /// The current time on this process's clock. Instants are encoded as ages, and are decoded relative to this time.
     public let now: Instant
     /// The format version of the input. Network messages always have the current version; see `Format`.
     public let format: UInt16
@@ -60,7 +60,7 @@ public struct ByteReader: Sendable {
 
     /// Consumes `count` bytes without decoding them, and returns their indices in the input. `count` must not be
     /// negative.
-    @inlinable public mutating func skip(_ count: Int) throws(WireError) -> Range<Int> {
+    @inlinable public mutating func skip(byteCount count: Int) throws(WireError) -> Range<Int> {
         guard remaining >= count else { throw .truncated }
         defer { position += count }
         return position..<position + count
@@ -69,7 +69,7 @@ public struct ByteReader: Sendable {
     @inlinable mutating func readFixedWidth<Value: FixedWidthInteger & BitwiseCopyable>(_: Value.Type) throws(WireError)
         -> Value
     {
-        let start = try skip(MemoryLayout<Value>.size).lowerBound - bytes.startIndex  // Holds: an index of `bytes`.
+        let start = try skip(byteCount: MemoryLayout<Value>.size).lowerBound - bytes.startIndex  // Holds: the result is a valid index of `bytes`.
         return Value(bigEndian: bytes.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: start, as: Value.self) })
     }
 
@@ -111,79 +111,83 @@ public struct ByteReader: Sendable {
     }
 
     /// Reads a varint that must fit in 32 bits.
-    public mutating func readVarint32(_ field: String) throws(WireError) -> UInt32 {
-        guard let value = UInt32(exactly: try readVarint()) else { throw .invalid(field) }
+    public mutating func readVarint32(_ fieldName: String) throws(WireError) -> UInt32 {
+        guard let value = UInt32(exactly: try readVarint()) else { throw .invalid(fieldName) }
         return value
     }
 
     /// Reads a varint, and throws if it exceeds `limit`.
-    public mutating func readBoundedVarint(upTo limit: UInt64, _ field: String) throws(WireError) -> UInt64 {
+    public mutating func readBoundedVarint(upTo limit: UInt64, _ fieldName: String) throws(WireError) -> UInt64 {
         let start = position
         let value = try readVarint()
-        guard value <= limit else { throw .tooLarge(field) }
-        recordBoundedRegion(.number, field, limit, from: start, position..<position)
+        guard value <= limit else { throw .tooLarge(fieldName) }
+        recordBoundedRegion(
+            .number, fieldName: fieldName, limit: limit, headOffset: start, bodyRange: position..<position)
         return value
     }
 
-    /// Reads a length or count of at most `limit`. Each counted item takes at least one byte, so the value must not
-    /// exceed the remaining input.
-    @inlinable public mutating func readCount(upTo limit: Int, _ field: String) throws(WireError) -> Int {
+    /// Reads a length or an element count, and throws if it exceeds `limit`. Also throws if it exceeds the number of
+    /// remaining bytes, because each element takes at least one byte.
+    @inlinable public mutating func readCount(upTo limit: Int, _ fieldName: String) throws(WireError) -> Int {
         let value = try readVarint()
-        guard value <= UInt64(limit) else { throw .tooLarge(field) }
+        guard value <= UInt64(limit) else { throw .tooLarge(fieldName) }
         guard value <= UInt64(remaining) else { throw .truncated }
         return Int(value)  // Holds: `value` is at most `remaining`.
     }
 
-    public mutating func readByteString(upTo limit: Int, _ field: String) throws(WireError) -> [UInt8] {
+    public mutating func readByteString(upTo limit: Int, _ fieldName: String) throws(WireError) -> [UInt8] {
         let start = position
-        let length = try readCount(upTo: limit, field)
-        recordBoundedRegion(.text, field, limit, from: start, position..<position + length)
+        let length = try readCount(upTo: limit, fieldName)
+        recordBoundedRegion(
+            .text, fieldName: fieldName, limit: limit, headOffset: start, bodyRange: position..<position + length)
         defer { position += length }
         return Array(bytes[position..<position + length])
     }
 
     /// Reads a length-prefixed string, and rejects invalid UTF-8.
-    public mutating func readString(upTo limit: Int, _ field: String) throws(WireError) -> String {
+    public mutating func readString(upTo limit: Int, _ fieldName: String) throws(WireError) -> String {
         let start = position
-        let length = try readCount(upTo: limit, field)
-        recordBoundedRegion(.text, field, limit, from: start, position..<position + length)
+        let length = try readCount(upTo: limit, fieldName)
+        recordBoundedRegion(
+            .text, fieldName: fieldName, limit: limit, headOffset: start, bodyRange: position..<position + length)
         defer { position += length }
         guard let text = String(validating: bytes[position..<position + length], as: UTF8.self) else {
-            throw .invalid(field)
+            throw .invalid(fieldName)
         }
         return text
     }
 
     @inlinable public mutating func readOptional<Value>(
-        _ read: (inout ByteReader) throws(WireError) -> Value
+        _ readValue: (inout ByteReader) throws(WireError) -> Value
     ) throws(WireError) -> Value? {
-        try readBool() ? try read(&self) : nil
+        try readBool() ? try readValue(&self) : nil
     }
 
     @inlinable public mutating func readArray<Element>(
-        upTo limit: Int, _ field: String, _ read: (inout ByteReader) throws(WireError) -> Element
+        upTo limit: Int, _ fieldName: String, _ readValue: (inout ByteReader) throws(WireError) -> Element
     ) throws(WireError) -> [Element] {
         let start = position
-        let count = try readCount(upTo: limit, field)
+        let count = try readCount(upTo: limit, fieldName)
         let first = position
         var last = position
         var elements: [Element] = []
         for _ in 0..<count {
             last = position
-            elements.append(try read(&self))
+            elements.append(try readValue(&self))
         }
-        recordBoundedRegion(.list(last: last), field, limit, from: start, first..<position)
+        recordBoundedRegion(
+            .list(last: last), fieldName: fieldName, limit: limit, headOffset: start, bodyRange: first..<position)
         return elements
     }
 
     /// Consumes a section that `ByteWriter.writeSection` wrote, and returns a reader for its content.
     @inlinable public mutating func readSection() throws(WireError) -> ByteReader {
         let (low, high) = (try readUInt8(), try readUInt8())
-        let content = try skip(Int(low) | Int(high) << 8)  // Holds: both values are single bytes.
+        let content = try skip(byteCount: Int(low) | Int(high) << 8)  // Holds: both values are single bytes.
         return ByteReader(bytes[content], now: now, format: format)
     }
 
-    /// Reads an age, and converts it to an instant on this process's clock.
+    /// Reads an instant that was encoded as an age, and converts it to this process's clock.
     @inlinable public mutating func readInstant() throws(WireError) -> Instant { now - .nanoseconds(try readInt64()) }
 
     @inlinable public mutating func readDuration() throws(WireError) -> Duration { .nanoseconds(try readInt64()) }

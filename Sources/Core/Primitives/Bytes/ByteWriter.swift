@@ -3,11 +3,11 @@
 ///
 /// The basic operations are `@inlinable`, because codecs in other modules call them for every field of every task.
 ///
-/// Size: each encoded type adds its `write` method in an extension, next to its decoder. The extensions in other
+/// Size: each encoded type adds its `writeContent` method in an extension, next to its decoder. The extensions in other
 /// modules cannot access the buffer.
 public struct ByteWriter: Sendable {
     @usableFromInline var buffer: [UInt8] = []
-    /// The instant relative to which ages are written.
+    /// The current time on this process's clock. Instants are encoded as their age at this time.
     public let now: Instant
 
     @inlinable public init(now: Instant = .zero, reserving capacity: Int = 0) {
@@ -49,22 +49,24 @@ public struct ByteWriter: Sendable {
     @inlinable public mutating func writeString(_ value: String) { writeByteString(value.utf8) }
 
     /// Writes human-readable text, truncated at a character boundary to at most `limit` bytes of UTF-8.
-    public mutating func writeTruncatedString(_ value: String, upTo limit: Int) {
+    public mutating func writeTruncatedString(_ value: String, maxBytes limit: Int) {
         var kept = value
         while kept.utf8.count > limit { kept.removeLast() }
         writeString(kept)
     }
 
-    @inlinable public mutating func writeOptional<Value>(_ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
+    @inlinable public mutating func writeOptional<Value>(
+        _ value: Value?, _ writeContent: (inout ByteWriter, Value) -> Void
+    ) {
         writeBool(value != nil)
-        if let value { write(&self, value) }
+        if let value { writeContent(&self, value) }
     }
 
     @inlinable public mutating func writeArray<Element>(
-        _ values: some Collection<Element>, _ write: (inout ByteWriter, Element) -> Void
+        _ values: some Collection<Element>, _ writeContent: (inout ByteWriter, Element) -> Void
     ) {
         writeVarint(UInt64(values.count))
-        for value in values { write(&self, value) }
+        for value in values { writeContent(&self, value) }
     }
 
     /// Writes an instant as an age, because the clocks of different processes are not comparable.
@@ -73,8 +75,8 @@ public struct ByteWriter: Sendable {
     @inlinable public mutating func writeDuration(_ value: Duration) { writeInt64(value.nanoseconds) }
 
     /// Replaces the placeholder byte at `offset` with the number of bytes that follow it. A length above 127 needs more
-    /// bytes, and shifts the content.
-    @usableFromInline mutating func patchLengthPrefix(at offset: Int) {
+    /// than one byte, so the content is then shifted.
+    @usableFromInline mutating func fillInLengthPrefix(atOffset offset: Int) {
         var rest = buffer.count - offset - 1
         guard rest >= 0x80 else { return buffer[offset] = UInt8(rest) }
         var length: [UInt8] = []
@@ -87,16 +89,16 @@ public struct ByteWriter: Sendable {
 
     /// Writes a section, which readers can skip and later releases can extend. Its length prefix is two little-endian
     /// bytes, so the content must be smaller than 64 KiB.
-    @inlinable public mutating func writeSection(_ write: (inout ByteWriter) -> Void) {
+    @inlinable public mutating func writeSection(_ writeContent: (inout ByteWriter) -> Void) {
         let offset = buffer.count
         writeUInt16(0)
-        write(&self)
+        writeContent(&self)
         let length = UInt16(clamping: buffer.count - offset - 2)
         (buffer[offset], buffer[offset + 1]) = (UInt8(length & 0xFF), UInt8(length >> 8))
     }
 
-    /// Overwrites four bytes at `offset`, for example with a length that was unknown when they were written.
-    public mutating func patch(uint32 value: UInt32, at offset: Int) {
+    /// Overwrites the four bytes at `offset` with `value`, for example to fill in a length that was not known earlier.
+    public mutating func overwriteUInt32(_ value: UInt32, atOffset offset: Int) {
         withUnsafeBytes(of: value.bigEndian) { source in
             for (index, byte) in source.enumerated() { buffer[offset + index] = byte }
         }

@@ -15,53 +15,57 @@
 extension ByteWriter {
     /// Writes a numbered, length-prefixed field.
     ///
-    /// - Parameter number: The field number, which must be at least 1 and greater than the previous field's number.
+    /// - Parameter fieldNumber: The field number, which must be at least 1 and greater than the previous field's
+    ///   number.
     @inlinable public mutating func writeField(
-        _ number: UInt64, isEssential: Bool = false, _ write: (inout ByteWriter) -> Void
+        _ fieldNumber: UInt64, isEssential: Bool = false, _ writeValue: (inout ByteWriter) -> Void
     ) {
-        writeVarint(number << 1 | (isEssential ? 1 : 0))
+        writeVarint(fieldNumber << 1 | (isEssential ? 1 : 0))
         let offset = buffer.count
         writeUInt8(0)
-        write(&self)
-        patchLengthPrefix(at: offset)
+        writeValue(&self)
+        fillInLengthPrefix(atOffset: offset)
     }
 
     /// Writes a numbered field, or omits the field if `value` is nil.
     @inlinable public mutating func writeField<Value>(
-        _ number: UInt64, _ value: Value?, _ write: (inout ByteWriter, Value) -> Void
+        _ fieldNumber: UInt64, _ value: Value?, _ writeValue: (inout ByteWriter, Value) -> Void
     ) {
-        if let value { writeField(number) { write(&$0, value) } }
+        if let value { writeField(fieldNumber) { writeValue(&$0, value) } }
     }
 
-    /// Writes a numbered field, or omits the field if `value` equals the default. The default must never change.
+    /// Writes a numbered field, or omits the field if `value` equals `defaultValue`. The default is part of the format,
+    /// so it must never change.
     @inlinable public mutating func writeField<Value: Equatable>(
-        _ number: UInt64, _ value: Value, unless defaultValue: Value, _ write: (inout ByteWriter, Value) -> Void
+        _ fieldNumber: UInt64, _ value: Value, unlessEqualTo defaultValue: Value,
+        _ writeValue: (inout ByteWriter, Value) -> Void
     ) {
-        if value != defaultValue { writeField(number) { write(&$0, value) } }
+        if value != defaultValue { writeField(fieldNumber) { writeValue(&$0, value) } }
     }
 
-    @inlinable public mutating func endFields() { writeUInt8(0) }
+    @inlinable public mutating func writeEndOfFields() { writeUInt8(0) }
 }
 
 extension ByteReader {
-    /// Reads a value's numbered fields up to their terminator, or up to the end of the input if `isLast` is true.
+    /// Reads a value's numbered fields up to their terminator, or up to the end of the input if `untilEndOfInput` is
+    /// true.
     ///
-    /// - Parameter read: Reads the field with the given number, or returns false if the number is unknown.
-    /// - Returns: The encoded unknown fields if `keeping` is true, or an empty array otherwise.
+    /// - Parameter readKnownField: Reads the field with the given number, or returns false if the number is unknown.
+    /// - Returns: The encoded unknown fields if `keepingUnknownFields` is true, or an empty array otherwise.
     @discardableResult
     @inlinable public mutating func readFields(
-        isLast: Bool = false, keeping: Bool = false,
-        _ read: (inout ByteReader, UInt64) throws(WireError) -> Bool
+        untilEndOfInput: Bool = false, keepingUnknownFields: Bool = false,
+        _ readKnownField: (inout ByteReader, UInt64) throws(WireError) -> Bool
     ) throws(WireError) -> [UInt8] {
         // Format 1 has no numbered fields.
         guard format > Format.first else { return [] }
         var kept: [UInt8] = []
         var last: UInt64 = 0
-        while !(isLast && remaining == 0) {
+        while !(untilEndOfInput && remaining == 0) {
             let start = position
             let key = try readVarint()
             if key == 0 {
-                guard !isLast else { throw .trailingBytes(remaining + 1) }
+                guard !untilEndOfInput else { throw .trailingBytes(remaining + 1) }
                 break
             }
             guard key >> 1 > last else { throw .invalid("order of fields") }
@@ -69,16 +73,17 @@ extension ByteReader {
             let head = position
             let length = try readCount(upTo: Limits.fieldBytes, "field")
             let end = position + length
-            recordBoundedRegion(.length, "field", Limits.fieldBytes, from: head, position..<end)
-            if try read(&self, last) {
+            recordBoundedRegion(
+                .length, fieldName: "field", limit: Limits.fieldBytes, headOffset: head, bodyRange: position..<end)
+            if try readKnownField(&self, last) {
                 // A later release may have appended nested fields to the field's value.
                 guard position <= end else { throw .invalid("length of a field") }
-                if position < end { try skipFields(upTo: end) }
+                if position < end { try skipFields(upToOffset: end) }
                 continue
             }
             guard key & 1 == 0 else { throw .unknownField(last) }
             position = end
-            if keeping {
+            if keepingUnknownFields {
                 kept += bytes[start..<end]
                 guard kept.count <= Limits.keptFieldBytes else { throw .tooLarge("unknown fields") }
             }
@@ -86,25 +91,26 @@ extension ByteReader {
         return kept
     }
 
-    /// Skips the numbered fields of a value for which this release defines none.
+    /// Skips all numbered fields of a value. Used for types that have no numbered fields in this release, but may get
+    /// some in a later release.
     public mutating func skipFields() throws(WireError) { try readFields { _, _ in false } }
 
     /// Skips the numbered fields at the end of a message or record, and throws if any other input remains.
-    public mutating func finish() throws(WireError) {
-        if format > Format.first { try readFields(isLast: true) { _, _ in false } }
+    public mutating func skipFieldsAndRequireEnd() throws(WireError) {
+        if format > Format.first { try readFields(untilEndOfInput: true) { _, _ in false } }
         guard remaining == 0 else { throw .trailingBytes(remaining) }
     }
 
-    @usableFromInline mutating func skipFields(upTo end: Int) throws(WireError) {
+    @usableFromInline mutating func skipFields(upToOffset end: Int) throws(WireError) {
         var rest = ByteReader(bytes[position..<end], now: now)
-        try rest.finish()
+        try rest.skipFieldsAndRequireEnd()
         position = end
     }
 }
 
 extension Limits {
-    /// The maximum size of one numbered field, which may hold a payload, or a workflow's plan with the payloads of its
-    /// callbacks.
+    /// The maximum size of one numbered field in bytes. The limit is large, because a field may hold a task's payload
+    /// or a whole workflow plan.
     public static let fieldBytes = frameBytes
     /// The maximum size of the unknown fields that are preserved for one task.
     public static let keptFieldBytes = 64 << 10

@@ -23,7 +23,7 @@ extension ByteWriter {
         writeUInt64(value.disk.rawValue)
         writeUInt64(value.store.rawValue)
         writeUInt16(value.slots)
-        endFields()
+        writeEndOfFields()
     }
 
     @inlinable public mutating func writeTaskID(_ value: TaskID) {

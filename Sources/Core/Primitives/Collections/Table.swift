@@ -25,7 +25,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     /// The number of entries that were evicted or rejected because the table was full.
     @usableFromInline var dropped: UInt64 = 0
 
-    @usableFromInline var indices: [Key: Int] = [:]  // Bound: `limit`.
+    @usableFromInline var indices: [Key: Int] = [:]  // Bound: at most `limit` entries.
     @usableFromInline var entries: [Entry?] = []
     @usableFromInline var free: [Int] = []
     @usableFromInline var first: Int?
@@ -74,13 +74,13 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         return true
     }
 
-    /// Restarts an entry's expiry time, as if its value were set again.
-    @inlinable public mutating func renew(_ key: Key, at now: Instant) {
+    /// Restarts the expiry time of the entry for `key`, without changing its value.
+    @inlinable public mutating func resetExpiry(of key: Key, at now: Instant) {
         if let index = indices[key], let entry = entries[index] { set(key, to: entry.value, at: now) }
     }
 
     /// Modifies an entry's value without changing its expiry time or eviction order.
-    @inlinable public mutating func update(_ key: Key, _ change: (inout Value) -> Void) {
+    @inlinable public mutating func modifyValue(of key: Key, _ change: (inout Value) -> Void) {
         guard let index = indices[key], var entry = entries[index] else { return }
         // Releases the stored reference first, to avoid a copy-on-write of the value.
         entries[index] = nil
@@ -117,8 +117,8 @@ public struct TableStats: Hashable, Sendable {
     public var entries: Int
     public var limit: Int
     public var dropped: UInt64
-    /// The action that an operator can take when the table rejects new entries. Nil if the table evicts entries
-    /// automatically.
+    /// Advice for the operator on what to do when the table is full and rejects new entries. Nil if the table evicts
+    /// old entries automatically.
     public var remedy: String?
 
     public init(_ name: String, entries: Int, limit: Int, dropped: UInt64 = 0, remedy: String? = nil) {
@@ -129,10 +129,10 @@ public struct TableStats: Hashable, Sendable {
         self.remedy = remedy
     }
 
-    /// Returns a warning for `status` if the table is nearly full and has a remedy, or nil otherwise.
+    /// Returns a warning for `status` if the table is nearly full and has a `remedy`, or nil otherwise.
     ///
-    /// - Parameter owner: The table's owner, which becomes the subject of the sentence.
-    public func capacityWarning(for owner: String) -> String? {
+    /// - Parameter owner: The name of the node or component that has the table. The warning starts with this name.
+    public func capacityWarning(ownerName owner: String) -> String? {
         guard let remedy, entries * 100 >= limit * Limits.tableWarningPercent else { return nil }
         let words = name.split(separator: "_").joined(separator: " ")
         return "\(owner) has \(entries) \(words) and rejects new ones at the limit of \(limit); \(remedy)"
@@ -140,7 +140,7 @@ public struct TableStats: Hashable, Sendable {
 }
 
 extension Limits {
-    /// The maximum number of entries that one call expires.
+    /// The maximum number of expired entries that one call on a `Table` removes.
     @usableFromInline static let tableExpiryBatch = 200
     /// The percentage of a table's capacity at which operators get a warning.
     static let tableWarningPercent = 80

@@ -3,11 +3,12 @@
 ///
 /// The hash function is part of the protocol, because nodes of all releases must find the same home.
 public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
-    /// The purpose of a key. The same text in two namespaces is two different keys.
+    /// The kind of a key. Keys with the same text but different namespaces are unrelated.
     public enum Namespace: UInt8, Sendable {
         case idempotency = 1
         case ordering = 2
-        /// A queue name. The home of the name enforces the queue's rate and concurrency limits.
+        /// The key is a queue name. The node that is responsible for the key's shard enforces that queue's rate and
+        /// concurrency limits.
         case queue = 3
     }
 

@@ -42,7 +42,8 @@ public struct Incarnation: Hashable, Comparable, Sendable, CustomStringConvertib
 
     public init(_ rawValue: UInt32) { self.rawValue = rawValue }
 
-    /// The next incarnation. Saturates, because a peer may have sent the maximum value.
+    /// The next incarnation number. Stays at the maximum instead of overflowing, because a peer may have sent the
+    /// maximum value.
     public var next: Incarnation { Incarnation(rawValue == .max ? .max : rawValue + 1) }
 
     public static func < (a: Incarnation, b: Incarnation) -> Bool { a.rawValue < b.rawValue }
@@ -72,12 +73,12 @@ public struct StoreID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public init(_ rawValue: UInt64) { self.rawValue = rawValue }
 
     public static func < (a: StoreID, b: StoreID) -> Bool { a.rawValue < b.rawValue }
-    public var description: String { hexadecimal(rawValue, digits: 16) }
+    public var description: String { paddedHexString(rawValue, digits: 16) }
 }
 
-/// Identifies a voter or a replica by its node name *and* the store that the node had when the view listed it. The same
-/// name with another store indicates a wiped disk, which neither votes nor counts as a replica until a view lists the
-/// new store.
+/// Identifies a voter or a replica by its node name and the ID of the store that the node had when the view listed it.
+/// A node with the same name but another store ID has lost its disk. That node neither votes nor counts as a replica
+/// until a view lists its new store.
 public struct StoreHolder: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var name: NodeName
     public var store: StoreID
@@ -101,7 +102,7 @@ public struct ClusterID: Hashable, Sendable, CustomStringConvertible {
         self.low = low
     }
 
-    public var description: String { hexadecimal(high, digits: 16) + hexadecimal(low, digits: 16) }
+    public var description: String { paddedHexString(high, digits: 16) + paddedHexString(low, digits: 16) }
 
     /// Parses the 32 hexadecimal digits that `description` prints.
     public init?(_ text: String) {
@@ -168,7 +169,7 @@ public struct MemberProfile: Hashable, Sendable {
 }
 
 /// Returns `value` in lowercase hexadecimal, left-padded with zeros to `digits` characters.
-func hexadecimal(_ value: UInt64, digits: Int) -> String {
+func paddedHexString(_ value: UInt64, digits: Int) -> String {
     let text = String(value, radix: 16)
     return String(repeating: "0", count: max(0, digits - text.utf8.count)) + text
 }

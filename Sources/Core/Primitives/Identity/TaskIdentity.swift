@@ -36,8 +36,8 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
         self.low = low
     }
 
-    /// Derives the ID of the follow-up task that is created when `task` finishes, once per run. Every node derives the
-    /// same ID, which contains the finish time and the ledger tag of `task`.
+    /// Derives the ID of a follow-up task, such as a webhook delivery, that is created when one run of `task` finishes.
+    /// Every node derives the same ID. The ID contains the time `endedAt` and the ledger tag of `task`.
     public init(after task: TaskID, run: UInt32, endedAt: Timestamp) {
         var hash = SeededGenerator(seed: task.high ^ task.low &* 0x9E37_79B9_7F4A_7C15 &+ UInt64(run))
         let milliseconds = UInt64(max(0, endedAt.milliseconds)) & (1 << 48 - 1)
@@ -64,7 +64,7 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// The ID in lowercase 8-4-4-4-12 form.
     public var description: String {
         String(unsafeUninitializedCapacity: Self.textLength) { text in
-            writeText(to: text)
+            writeUUIDString(to: text)
             return Self.textLength
         }
     }
@@ -73,7 +73,7 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
 
     /// Writes the ID in lowercase 8-4-4-4-12 form to the first `textLength` bytes of `text`. Writes the bytes directly
     /// for speed, because each task's ID is formatted several times.
-    func writeText(to text: UnsafeMutableBufferPointer<UInt8>) {
+    func writeUUIDString(to text: UnsafeMutableBufferPointer<UInt8>) {
         var position = 0
         for digit in UInt64(0)..<32 {
             if digit == 8 || digit == 12 || digit == 16 || digit == 20 {
@@ -120,9 +120,9 @@ public struct TaskIDGenerator: Sendable {
 
     /// Returns a new ID for a task that `ledger` accepts.
     ///
-    /// - Parameter microseconds: The wall-clock time since 1970.
-    public mutating func next(for ledger: LedgerID, microseconds: UInt64) -> TaskID {
-        let now = ((microseconds / 1000) << 12) | ((microseconds % 1000) * 4096 / 1000)
+    /// - Parameter microsecondsSinceEpoch: The current wall-clock time.
+    public mutating func nextID(for ledger: LedgerID, microsecondsSinceEpoch: UInt64) -> TaskID {
+        let now = ((microsecondsSinceEpoch / 1000) << 12) | ((microsecondsSinceEpoch % 1000) * 4096 / 1000)
         lastTicks = max(lastTicks &+ 1, now)
         let high = (lastTicks >> 12) << 16 | 0x7000 | lastTicks & 0xFFF
         let tag = UInt64(TaskID.tag(of: ledger)) << TaskID.tagShift
@@ -134,8 +134,8 @@ public struct TaskIDGenerator: Sendable {
 /// Identifies and orders the attempts of a task. Handlers receive the token so that external systems can reject older
 /// attempts.
 ///
-/// A manual retry starts a new run, a failover starts a new term, and attempts are counted within both. Of two tokens
-/// for one task, the greater was therefore granted later, even if the granting primaries never communicated.
+/// Tokens compare by run, then term, then attempt. A manual retry increases the run, and a failover increases the term.
+/// A greater token of a task was therefore always granted later, even if the two granting nodes never communicated.
 public struct FencingToken: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let run: UInt32
     public let term: Term

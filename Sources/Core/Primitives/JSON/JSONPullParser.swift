@@ -40,8 +40,10 @@ public struct JSONPullParser: Sendable {
     private let maximumDepth: Int
     private var depth = 0
 
-    /// - Parameter range: The part of `bytes` to parse, or nil for all of it. Offsets always count from the start of
-    ///   `bytes`.
+    /// Creates a parser for `bytes`.
+    ///
+    /// - Parameter range: The part of `bytes` to parse, or nil for all of it. Reported offsets always count from the
+    ///   start of `bytes`.
     public init(_ bytes: [UInt8], in range: Range<Int>? = nil, maximumDepth: Int = Limits.jsonDepth) {
         self.bytes = bytes
         position = range?.lowerBound ?? 0
@@ -75,8 +77,8 @@ public struct JSONPullParser: Sendable {
         switch kind {
         case .string: _ = try scanString()
         case .number: try scanNumber()
-        case .null: try expectLiteral("null")
-        case .boolean: try expectLiteral(bytes[position] == UInt8(ascii: "t") ? "true" : "false")
+        case .null: try consumeRequiredLiteral("null")
+        case .boolean: try consumeRequiredLiteral(bytes[position] == UInt8(ascii: "t") ? "true" : "false")
         case .object:
             try beginObject()
             var isFirst = true
@@ -104,64 +106,64 @@ public struct JSONPullParser: Sendable {
     }
 
     /// Throws if any input other than whitespace remains.
-    public mutating func expectEndOfInput() throws(JSONError) {
+    public mutating func requireEndOfInput() throws(JSONError) {
         skipWhitespace()
         guard position == end else { throw syntaxError("unexpected data after the JSON value") }
     }
 
     // MARK: Objects and arrays
 
-    public mutating func beginObject() throws(JSONError) { try beginContainer(UInt8(ascii: "{")) }
-    public mutating func beginArray() throws(JSONError) { try beginContainer(UInt8(ascii: "[")) }
+    public mutating func beginObject() throws(JSONError) { try beginContainer(openingBracket: UInt8(ascii: "{")) }
+    public mutating func beginArray() throws(JSONError) { try beginContainer(openingBracket: UInt8(ascii: "[")) }
 
-    private mutating func beginContainer(_ byte: UInt8) throws(JSONError) {
+    private mutating func beginContainer(openingBracket byte: UInt8) throws(JSONError) {
         skipWhitespace()
-        try expect(byte)
+        try consumeRequiredByte(byte)
         depth += 1
         guard depth <= maximumDepth else { throw syntaxError("nested deeper than \(maximumDepth) levels") }
     }
 
     /// Reads the next key and its colon. At the end of the object, consumes the closing brace and returns nil. Pass
     /// true as `isFirst` on the first call.
-    public mutating func nextKey(isFirst: inout Bool) throws(JSONError) -> String? {
+    public mutating func readNextKey(isFirst: inout Bool) throws(JSONError) -> String? {
         guard let key = try scanKey(isFirst: &isFirst) else { return nil }
         return decodedText(of: key)
     }
 
     private mutating func scanKey(isFirst: inout Bool) throws(JSONError) -> ScannedString? {
-        guard try advanceToNextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return nil }
+        guard try advanceToNextMember(isFirst: &isFirst, closingBracket: UInt8(ascii: "}")) else { return nil }
         guard position < end, bytes[position] == UInt8(ascii: "\"") else {
             throw syntaxError("expected a field name in double quotes")
         }
         let key = try scanString()
         skipWhitespace()
-        try expect(UInt8(ascii: ":"))
+        try consumeRequiredByte(UInt8(ascii: ":"))
         return key
     }
 
     /// Returns whether the array has another element. If not, consumes the closing bracket. Pass true as `isFirst` on
     /// the first call.
     public mutating func advanceToNextElement(isFirst: inout Bool) throws(JSONError) -> Bool {
-        try advanceToNextMember(isFirst: &isFirst, closing: UInt8(ascii: "]"))
+        try advanceToNextMember(isFirst: &isFirst, closingBracket: UInt8(ascii: "]"))
     }
 
-    private mutating func advanceToNextMember(isFirst: inout Bool, closing: UInt8) throws(JSONError) -> Bool {
+    private mutating func advanceToNextMember(isFirst: inout Bool, closingBracket: UInt8) throws(JSONError) -> Bool {
         skipWhitespace()
         guard position < end else {
-            throw syntaxError("unterminated \(closing == UInt8(ascii: "}") ? "object" : "array")")
+            throw syntaxError("unterminated \(closingBracket == UInt8(ascii: "}") ? "object" : "array")")
         }
-        if bytes[position] == closing {
+        if bytes[position] == closingBracket {
             position += 1
             depth -= 1
             return false
         }
         if !isFirst {
             guard bytes[position] == UInt8(ascii: ",") else {
-                throw syntaxError("expected \",\" or \"\(Character(Unicode.Scalar(closing)))\"")
+                throw syntaxError("expected \",\" or \"\(Character(Unicode.Scalar(closingBracket)))\"")
             }
             position += 1
             skipWhitespace()
-            if position < end, bytes[position] == closing { throw syntaxError("trailing comma") }
+            if position < end, bytes[position] == closingBracket { throw syntaxError("trailing comma") }
         }
         isFirst = false
         return true
@@ -174,14 +176,16 @@ public struct JSONPullParser: Sendable {
     ///
     /// - Parameter path: Zero-based array indices, and member names exactly as the input spells them, including
     ///   escapes.
-    public static func value(at path: ArraySlice<Substring>, in json: [UInt8]) -> ArraySlice<UInt8>? {
+    public static func rawValue(atPath path: ArraySlice<Substring>, in json: [UInt8]) -> ArraySlice<UInt8>? {
         var parser = JSONPullParser(json, maximumDepth: Limits.resultDepth)
-        // Dropped: invalid JSON has no value at any path.
-        return try? path.allSatisfy { try parser.descend(into: $0) } ? json[parser.skipValue()] : nil
+        // Dropped: a JSON syntax error, because invalid JSON has no value at any path and nil is the correct result.
+        return try? path.allSatisfy { try parser.advanceToChildIfPresent(pathComponent: $0) }
+            ? json[parser.skipValue()] : nil
     }
 
-    /// Advances to the member or element `step` of the next value. Returns false if there is no such member or element.
-    private mutating func descend(into step: Substring) throws(JSONError) -> Bool {
+    /// Advances into the next value, to the object member or array element that `step` names. Returns false if there is
+    /// no such member or element.
+    private mutating func advanceToChildIfPresent(pathComponent step: Substring) throws(JSONError) -> Bool {
         var isFirst = true
         switch try peekValueKind() {
         case .object:
@@ -216,14 +220,14 @@ public struct JSONPullParser: Sendable {
         }
     }
 
-    private mutating func expect(_ byte: UInt8) throws(JSONError) {
+    private mutating func consumeRequiredByte(_ byte: UInt8) throws(JSONError) {
         guard position < end, bytes[position] == byte else {
             throw syntaxError("expected \"\(Character(Unicode.Scalar(byte)))\"")
         }
         position += 1
     }
 
-    private mutating func expectLiteral(_ text: StaticString) throws(JSONError) {
+    private mutating func consumeRequiredLiteral(_ text: StaticString) throws(JSONError) {
         let length = text.utf8CodeUnitCount
         guard end - position >= length else { throw syntaxError("expected a JSON value") }
         for index in 0..<length where bytes[position + index] != text.utf8Start[index] {
@@ -266,7 +270,7 @@ public struct JSONPullParser: Sendable {
     private typealias ScannedString = (range: Range<Int>, hasEscapes: Bool)
 
     private func decodedText(of string: ScannedString) -> String {
-        string.hasEscapes ? unescaped(string.range) : String(decoding: bytes[string.range], as: UTF8.self)
+        string.hasEscapes ? unescapedString(in: string.range) : String(decoding: bytes[string.range], as: UTF8.self)
     }
 
     /// Validates and consumes a string, including its closing quote.
@@ -283,7 +287,7 @@ public struct JSONPullParser: Sendable {
                 hasEscapes = true
                 try scanEscape()
             } else if byte >= 0x80 {
-                try scanMultibyte(byte)
+                try scanMultibyteCharacter(leadByte: byte)
             } else if byte >= 0x20 {
                 position += 1
             } else {
@@ -300,11 +304,11 @@ public struct JSONPullParser: Sendable {
             UInt8(ascii: "n"), UInt8(ascii: "r"), UInt8(ascii: "t"):
             position += 2
         case UInt8(ascii: "u"):
-            guard let unit = codeUnit(at: position) else {
+            guard let unit = escapedCodeUnit(atOffset: position) else {
                 throw syntaxError("expected four hexadecimal digits after \\u")
             }
             if unit & 0xF800 == 0xD800 {
-                guard unit < 0xDC00, let low = codeUnit(at: position + 6), low & 0xFC00 == 0xDC00 else {
+                guard unit < 0xDC00, let low = escapedCodeUnit(atOffset: position + 6), low & 0xFC00 == 0xDC00 else {
                     throw syntaxError("unpaired UTF-16 surrogate")
                 }
                 position += 6
@@ -315,7 +319,7 @@ public struct JSONPullParser: Sendable {
     }
 
     /// Returns the code unit of the `\uXXXX` escape at `index`, or nil if there is no valid escape.
-    private func codeUnit(at index: Int) -> UInt32? {
+    private func escapedCodeUnit(atOffset index: Int) -> UInt32? {
         guard index + 6 <= end, bytes[index] == UInt8(ascii: "\\"), bytes[index + 1] == UInt8(ascii: "u") else {
             return nil
         }
@@ -332,7 +336,7 @@ public struct JSONPullParser: Sendable {
     }
 
     /// Consumes one UTF-8 sequence of two to four bytes, validated according to table 3-7 of the Unicode standard.
-    private mutating func scanMultibyte(_ lead: UInt8) throws(JSONError) {
+    private mutating func scanMultibyteCharacter(leadByte lead: UInt8) throws(JSONError) {
         let second: ClosedRange<UInt8>
         let length: Int
         switch lead {
@@ -353,7 +357,7 @@ public struct JSONPullParser: Sendable {
     }
 
     /// Decodes the escapes in a validated string. `range` excludes the quotes.
-    private func unescaped(_ range: Range<Int>) -> String {
+    private func unescapedString(in range: Range<Int>) -> String {
         var text: [UInt8] = []
         text.reserveCapacity(range.count)
         var index = range.lowerBound
@@ -363,22 +367,22 @@ public struct JSONPullParser: Sendable {
                 index += 1
                 continue
             }
-            if var scalar = codeUnit(at: index) {
+            if var scalar = escapedCodeUnit(atOffset: index) {
                 index += 6
-                if scalar & 0xFC00 == 0xD800, let low = codeUnit(at: index) {
+                if scalar & 0xFC00 == 0xD800, let low = escapedCodeUnit(atOffset: index) {
                     scalar = 0x10000 + (scalar & 0x3FF) << 10 + (low & 0x3FF)
                     index += 6
                 }
                 if let scalar = Unicode.Scalar(scalar) { text.append(contentsOf: UTF8.encode(scalar) ?? .init()) }
             } else {
-                text.append(unescapedByte(bytes[index + 1]))
+                text.append(unescapedByte(forEscapeLetter: bytes[index + 1]))
                 index += 2
             }
         }
         return String(decoding: text, as: UTF8.self)
     }
 
-    private func unescapedByte(_ byte: UInt8) -> UInt8 {
+    private func unescapedByte(forEscapeLetter byte: UInt8) -> UInt8 {
         switch byte {
         case UInt8(ascii: "b"): 0x08
         case UInt8(ascii: "f"): 0x0C

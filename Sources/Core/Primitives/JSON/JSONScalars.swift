@@ -43,7 +43,7 @@ extension TaskID: JSONWritable {
     public func write(to json: inout JSONWriter) {
         // Formats the ID without a `String`, because a batch response contains thousands of IDs.
         withUnsafeTemporaryAllocation(of: UInt8.self, capacity: Self.textLength) { text in
-            writeText(to: text)
+            writeUUIDString(to: text)
             json.writeUnescapedString(UnsafeBufferPointer(text))
         }
     }

@@ -1,5 +1,6 @@
-/// A value that can write itself as JSON. Unlike with `JSONEncoder`, members keep the order in which they are written,
-/// and payloads and results are copied byte for byte. Writing responses this way makes a submission a third cheaper.
+/// A value that can write itself as JSON. In contrast to `JSONEncoder`, object members keep the order in which they are
+/// written, and payloads and results are copied byte for byte. Using this protocol for responses reduces the cost of a
+/// task submission by a third.
 public protocol JSONWritable {
     func write(to json: inout JSONWriter)
 }
@@ -26,7 +27,7 @@ public struct JSONWriter: Sendable {
 
     /// Writes an object with the members that `body` adds, in the order in which they are added.
     @inlinable public mutating func writeObject<Key: CodingKey>(
-        _ keys: Key.Type, _ body: (inout JSONObjectWriter<Key>) -> Void
+        keyedBy keys: Key.Type, _ body: (inout JSONObjectWriter<Key>) -> Void
     ) {
         buffer.append(UInt8(ascii: "{"))
         var object = JSONObjectWriter<Key>(json: JSONWriter(reserving: 0))
@@ -83,14 +84,14 @@ public struct JSONWriter: Sendable {
                 guard byte < 0x20 || byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") else { continue }
                 buffer.append(contentsOf: utf8[start..<index])
                 start = index + 1
-                writeEscaped(byte)
+                writeEscapeSequence(for: byte)
             }
             buffer.append(contentsOf: UnsafeBufferPointer(rebasing: utf8[start...]))
         }
         buffer.append(UInt8(ascii: "\""))
     }
 
-    private mutating func writeEscaped(_ byte: UInt8) {
+    private mutating func writeEscapeSequence(for byte: UInt8) {
         buffer.append(UInt8(ascii: "\\"))
         switch byte {
         case UInt8(ascii: "\""), UInt8(ascii: "\\"): buffer.append(byte)
@@ -114,12 +115,12 @@ public struct JSONObjectWriter<Key: CodingKey> {
 
     @inlinable init(json: JSONWriter) { self.json = json }
 
-    @inlinable public mutating func put(_ key: Key, _ value: some JSONWritable) {
+    @inlinable public mutating func writeMember(_ key: Key, _ value: some JSONWritable) {
         writeKey(key)
         value.write(to: &json)
     }
 
-    @inlinable public mutating func put(_ key: Key, _ write: (inout JSONWriter) -> Void) {
+    @inlinable public mutating func writeMember(_ key: Key, _ write: (inout JSONWriter) -> Void) {
         writeKey(key)
         write(&json)
     }

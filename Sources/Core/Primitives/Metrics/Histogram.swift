@@ -13,6 +13,8 @@ public struct Histogram: Hashable, Sendable {
         self.init(bounds: bounds, counts: Array(repeating: 0, count: bounds.count + 1), sum: 0)
     }
 
+    /// Creates a histogram from existing counts.
+    ///
     /// - Parameter counts: The count of each bucket. Must have one more element than `bounds`.
     public init(bounds: [Double], counts: [UInt64], sum: Double) {
         precondition(
@@ -24,11 +26,11 @@ public struct Histogram: Hashable, Sendable {
 
     public mutating func add(_ duration: Duration) {
         let seconds = duration.secondsValue
-        counts[Self.bucketIndex(of: seconds, in: bounds)] += 1
+        counts[Self.bucketIndex(ofSeconds: seconds, upperBounds: bounds)] += 1
         sum += seconds
     }
 
-    public static func bucketIndex(of seconds: Double, in bounds: [Double]) -> Int {
+    public static func bucketIndex(ofSeconds seconds: Double, upperBounds bounds: [Double]) -> Int {
         // A linear search is fast enough, because there are few bounds and most durations are short.
         bounds.firstIndex { seconds <= $0 } ?? bounds.count
     }

@@ -3,8 +3,8 @@
 public enum IterationCounter {
     public typealias Listener = @convention(c) (Int) -> Void
 
-    /// The simulator's callback. `nonisolated(unsafe)` is safe because only the simulator sets it, before the first
-    /// simulated node runs.
+    /// The simulator's callback for counted iterations, or nil outside the simulator. `nonisolated(unsafe)` is safe
+    /// because the simulator sets the callback only before the first simulated node runs.
     nonisolated(unsafe) public static var listener: Listener?
 
     @inlinable

@@ -2,16 +2,16 @@
 ///
 /// Clients choose the type names, so the table is cleared when it would exceed `Limits.measuredTypes`.
 public struct MeanDurations: Sendable {
-    private var means: [String: Duration] = [:]  // Bound: `Limits.measuredTypes`.
+    private var means: [String: Duration] = [:]  // Bound: at most `Limits.measuredTypes` entries.
 
     public init() {}
 
     /// Returns the estimated run time of a type, or `Limits.assumedDuration` if the type has no samples.
-    public func meanDuration(ofType type: String) -> Duration { means[type] ?? Limits.assumedDuration }
+    public func meanDuration(ofTaskType type: String) -> Duration { means[type] ?? Limits.assumedDuration }
 
-    public func hasSamples(forType type: String) -> Bool { means[type] != nil }
+    public func hasSamples(forTaskType type: String) -> Bool { means[type] != nil }
 
-    public mutating func record(_ duration: Duration, of type: String) {
+    public mutating func record(_ duration: Duration, forTaskType type: String) {
         if means.count >= Limits.measuredTypes, means[type] == nil { means.removeAll() }
         let sample = max(duration, Limits.shortestDuration)
         means[type] = means[type].map { $0 + (sample - $0) / 8 } ?? sample
@@ -25,6 +25,6 @@ extension Limits {
     /// The lower limit of a run time sample. Without this limit, a batch that is sized by run time could be arbitrarily
     /// large.
     public static let shortestDuration = Duration.microseconds(50)
-    /// The approximate time for which one stolen batch should occupy all of the thief's slots.
+    /// The approximate time for which one batch of stolen tasks should keep all slots of the stealing node busy.
     public static let batchTime = Duration.milliseconds(25)
 }

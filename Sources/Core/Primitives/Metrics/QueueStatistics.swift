@@ -2,12 +2,12 @@
 public struct QueueStatistics: Hashable, Sendable {
     /// The number of tasks accepted.
     public var arrivals: UInt64 = 0
-    /// The number of tasks that an attempt finished.
+    /// The number of tasks that finished as the result of an attempt.
     public var completions: UInt64 = 0
-    /// The times from a task becoming due until its first attempt was granted or started. Excludes tasks that waited
-    /// for other tasks.
+    /// The distribution of queue wait times, from a task becoming due until its first attempt was granted or started.
+    /// Excludes tasks with dependencies.
     public var waits = DurationSketch()
-    /// The times from the start of an attempt to its outcome.
+    /// The distribution of run times, from the start of an attempt to its outcome.
     public var runs = DurationSketch()
     /// The length of the measurement period.
     public var span = Duration.zero

@@ -6,7 +6,7 @@ public struct TypeStats: Hashable, Sendable {
     /// The number of attempts that succeeded.
     public var completed: UInt64 = 0
     public var failed: UInt64 = 0
-    /// The times from a task becoming due until its first start.
+    /// The distribution of queue wait times, from a task becoming due until its first attempt started.
     public var waits = DurationSketch()
     /// The run times of the finished attempts.
     public var runs = DurationSketch()

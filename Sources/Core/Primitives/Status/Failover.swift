@@ -5,7 +5,8 @@ public struct Failover: Hashable, Sendable {
     public struct Progress: Hashable, Sendable {
         /// The time of the new primary's last contact with the old primary. Nil if they never had contact.
         public var lastContact: Timestamp?
-        /// The time at which the new primary detected the failure. Nil if the new primary learned of it from the view.
+        /// The time at which the new primary detected the old primary's failure. Nil if the new primary learned of the
+        /// failure only from the view that promoted it.
         public var detectedAt: Timestamp?
         /// The number of tasks that were running on the old primary's node and must start again.
         public var interrupted: UInt64

@@ -1,4 +1,4 @@
-/// A 16-byte summary of a node's load, sent with every gossip message and every steal.
+/// A 16-byte summary of a node's load, sent with every gossip message and every work-stealing exchange.
 public struct LoadDigest: Hashable, Sendable {
     /// The number of tasks that this node owns and that could start now.
     public var ready: UInt32

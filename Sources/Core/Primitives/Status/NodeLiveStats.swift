@@ -26,7 +26,7 @@ public struct NodeLiveStats: Hashable, Sendable {
         }
     }
 
-    /// A number of tasks that belong to one owner.
+    /// A task count, and the node that owns the counted tasks.
     public struct OwnerCount: Hashable, Sendable {
         public var owner: NodeName
         public var count: UInt64

@@ -27,8 +27,8 @@ public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
         self = reason
     }
 
-    /// Whether a task with this reason may really be `unserved`. An owner cannot distinguish the two, because it does
-    /// not know which types are served.
+    /// Whether a task with this reason might in fact be waiting because no executor serves it (`unserved`). The task's
+    /// owner cannot distinguish these cases, because it does not know which task types are served.
     public var mayBeUnserved: Bool { self == .free || self == .limit }
 
     public static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }
@@ -40,7 +40,8 @@ public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
     ]
 }
 
-/// A pair of a queue and a task type. An executor serves either all tasks of a kind or none.
+/// A combination of a queue and a task type. An executor serves either all tasks with a given combination or none of
+/// them.
 public struct TaskKind: Hashable, Comparable, Sendable {
     public var queue: String
     public var type: String

@@ -36,7 +36,7 @@ public struct WorkerSnapshot: Hashable, Sendable {
     public var cost: Int { (taskTypes + queues).reduce(512) { $0 + $1.utf8.count + 1 } }
 }
 
-/// The tasks of one owner that a worker has leased.
+/// A summary of the tasks that one worker has leased from one owner node.
 public struct WorkerLeaseSummary: Hashable, Sendable {
     public struct Run: Hashable, Sendable {
         public var task: TaskID
@@ -53,7 +53,7 @@ public struct WorkerLeaseSummary: Hashable, Sendable {
     public var worker: NodeName
     /// The total number of leased tasks.
     public var count: UInt32
-    /// The longest-held tasks, at most `Limits.reportedWorkerRuns`.
+    /// The tasks that the worker has held the longest, at most `Limits.reportedWorkerRuns`.
     public var runs: [Run]
 
     public init(worker: NodeName, count: UInt32, runs: [Run]) {

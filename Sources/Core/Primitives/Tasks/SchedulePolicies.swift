@@ -1,5 +1,5 @@
-/// How a schedule handles firings that were missed because the cluster or the schedule's home node was unavailable for
-/// longer than `Limits.scheduleGrace`.
+/// How a schedule handles missed firings. A firing is missed if the cluster, or the node that evaluates the schedule,
+/// was unavailable for longer than `Limits.scheduleGrace`.
 public enum CatchUpPolicy: UInt8, Hashable, Sendable, CaseIterable {
     /// Skips all missed firings.
     case none = 1
@@ -58,7 +58,8 @@ public struct FiringRecord: Hashable, Sendable {
     public enum Outcome: Hashable, Sendable {
         /// The schedule fired and created this task.
         case fired(TaskID)
-        /// The firing was skipped, because this task of an earlier firing was unfinished.
+        /// The firing was skipped, because an earlier firing's task was still unfinished. The ID is that of the
+        /// unfinished task.
         case skipped(TaskID)
         /// No node could handle the firing in time, and the catch-up policy does not run it late.
         case missed
@@ -78,7 +79,8 @@ public struct FiringRecord: Hashable, Sendable {
 extension Limits {
     /// The maximum number of schedules in a cluster.
     public static let schedules = 1000
-    /// The approximate maximum size of all schedules together. Every view contains them.
+    /// The approximate maximum size in bytes of all schedules together. The limit is small, because every cluster view
+    /// contains all schedules.
     public static let schedulesBytes = 256 << 10
     /// The maximum encoded size of a schedule's task, including its payload.
     public static let scheduledTaskBytes = 16 << 10
@@ -92,6 +94,6 @@ extension Limits {
     public static let longestInterval = Int64(horizonMilliseconds)
     /// The maximum jitter of a schedule, in milliseconds (one day).
     public static let scheduleJitter: UInt32 = 86_400_000
-    /// The number of recent firings that a schedule's home node reports.
+    /// The number of recent firings that are reported for each schedule.
     public static let recentFirings = 10
 }

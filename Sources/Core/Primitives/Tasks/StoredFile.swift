@@ -5,7 +5,7 @@ public struct StoredFile: Hashable, Sendable {
     public var bytes: [UInt8]
     /// A media type, such as `image/png`.
     public var contentType: String
-    /// The file name for display and for downloads.
+    /// The file name for display and for downloads, or nil if the file has no name.
     public var name: String?
 
     public init(_ bytes: [UInt8], contentType: String = "application/octet-stream", name: String? = nil) {

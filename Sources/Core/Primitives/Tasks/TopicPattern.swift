@@ -14,7 +14,7 @@ public struct TopicPattern: Hashable, Sendable {
     }
 
     /// Returns whether `text` is a topic that messages can be published to, that is, a pattern without wildcards.
-    public static func isTopic(_ text: String) -> Bool { validatedWords(text, allowing: []) != nil }
+    public static func isValidTopic(_ text: String) -> Bool { validatedWords(text, allowing: []) != nil }
 
     private static func validatedWords(_ text: String, allowing wildcards: Set<Substring>) -> [Substring]? {
         guard text.utf8.count <= Limits.topicBytes else { return nil }
@@ -34,7 +34,7 @@ public struct TopicPattern: Hashable, Sendable {
         return areValid ? words : nil
     }
 
-    public func matches(_ topic: String) -> Bool {
+    public func matches(topic: String) -> Bool {
         let words = topic.split(separator: ".", omittingEmptySubsequences: false)
         // `matched[n]` is true if the pattern so far matches the first n words. The cost is O(pattern words * topic
         // words).

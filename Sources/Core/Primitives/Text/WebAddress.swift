@@ -63,7 +63,7 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
                     description: "has unexpected characters after its IPv6 address; only a port may follow the ]")
             }
             if !rest.isEmpty { port = rest.dropFirst() }
-            guard host.utf8.allSatisfy({ isHexadecimal($0) || $0 == UInt8(ascii: ":") || $0 == UInt8(ascii: ".") }),
+            guard host.utf8.allSatisfy({ isHexDigit($0) || $0 == UInt8(ascii: ":") || $0 == UInt8(ascii: ".") }),
                 host.contains(":")
             else { throw Invalid(description: "must have a valid IPv6 address between [ and ]") }
         } else {
@@ -72,7 +72,7 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
                 port = authority[authority.index(after: colon)...]
             }
             let isName = host.utf8.allSatisfy { byte in
-                isHexadecimal(byte) || (0x67...0x7A).contains(byte | 0x20) || byte == UInt8(ascii: "-")
+                isHexDigit(byte) || (0x67...0x7A).contains(byte | 0x20) || byte == UInt8(ascii: "-")
                     || byte == UInt8(ascii: ".") || byte == UInt8(ascii: "_")
             }
             guard isName else {
@@ -97,7 +97,7 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
         }
     }
 
-    private static func isHexadecimal(_ byte: UInt8) -> Bool {
+    private static func isHexDigit(_ byte: UInt8) -> Bool {
         (0x30...0x39).contains(byte) || (0x61...0x66).contains(byte | 0x20)
     }
 
@@ -110,7 +110,7 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
 
     /// Resolves the `Location` header of a response from this address (RFC 9110, section 10.2.2), dropping any
     /// fragment.
-    public func resolvingRedirect(_ location: String) throws(Invalid) -> WebAddress {
+    public func resolvingRedirect(toLocation location: String) throws(Invalid) -> WebAddress {
         let reference = location.prefix { $0 != "#" }
         let scheme = reference.prefix { $0 != ":" && $0 != "/" && $0 != "?" }
         if reference.dropFirst(scheme.count).hasPrefix(":") { return try WebAddress(String(reference)) }
@@ -126,7 +126,7 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
         } else {
             next = String(path[...(path.lastIndex(of: "/") ?? path.startIndex)] + reference)
         }
-        // Parses the result again so that it passes the same validation.
+        // Parses the resolved URL again, so that it is validated like any other URL.
         return try WebAddress(WebAddress(self, target: next).description)
     }
 

@@ -12,7 +12,7 @@ public enum CivilTime {
         return era * 146_097 + yearOfEra * 365 + yearOfEra / 4 - yearOfEra / 100 + dayOfYear - 719_468
     }
 
-    public static func date(ofDay number: Int64) -> (year: Int64, month: Int64, day: Int64) {
+    public static func date(ofDaySinceEpoch number: Int64) -> (year: Int64, month: Int64, day: Int64) {
         let shifted = number + 719_468
         let era = (shifted >= 0 ? shifted : shifted - 146_096) / 146_097
         let dayOfEra = shifted - era * 146_097
@@ -24,7 +24,7 @@ public enum CivilTime {
         return (year, month, dayOfYear - (153 * shiftedMonth + 2) / 5 + 1)
     }
 
-    public static func daysInMonth(_ month: Int64, of year: Int64) -> Int64 {
+    public static func daysInMonth(_ month: Int64, ofYear year: Int64) -> Int64 {
         switch month {
         case 4, 6, 9, 11: 30
         case 2: year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) ? 29 : 28
@@ -33,12 +33,14 @@ public enum CivilTime {
     }
 
     /// Returns the weekday of a day since 1970, where 0 is Sunday.
-    public static func weekday(ofDay number: Int64) -> Int64 { modulo(number + 4, 7) }
+    public static func weekday(ofDaySinceEpoch number: Int64) -> Int64 { flooredModulo(number + 4, by: 7) }
 
-    public static func day(ofSecond second: Int64) -> Int64 { (second - modulo(second, daySeconds)) / daySeconds }
+    public static func daysSinceEpoch(ofSecondSinceEpoch second: Int64) -> Int64 {
+        (second - flooredModulo(second, by: daySeconds)) / daySeconds
+    }
 
     /// Returns the remainder of a floored division, which is never negative.
-    public static func modulo(_ value: Int64, _ divisor: Int64) -> Int64 {
+    public static func flooredModulo(_ value: Int64, by divisor: Int64) -> Int64 {
         let remainder = value % divisor
         return remainder < 0 ? remainder + divisor : remainder
     }

@@ -3,7 +3,8 @@
 /// Instants of different processes are not comparable, so messages carry *ages* (`Duration` values), which the receiver
 /// rebases on its own clock. State machines never read a clock; their callers pass in the current instant.
 public struct Instant: Hashable, Comparable, Sendable {
-    /// Nanoseconds since the origin. Signed, because a rebased age can precede the origin.
+    /// Nanoseconds since the clock's origin. May be negative, because an instant received from another process can
+    /// precede the origin.
     public var nanoseconds: Int64
 
     public init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }
@@ -56,7 +57,7 @@ public struct Timestamp: Hashable, Comparable, Sendable {
 
     public init(milliseconds: Int64) { self.milliseconds = milliseconds }
 
-    /// The last millisecond of the year 9999. External input must lie between 1970 and this time.
+    /// The last millisecond of the year 9999. Timestamps from external input must lie between 1970 and this time.
     public static let last = Timestamp(milliseconds: 253_402_300_799_999)
 
     /// Returns nil if `milliseconds` is outside the years 1970 to 9999.

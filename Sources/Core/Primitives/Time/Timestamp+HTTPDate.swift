@@ -8,7 +8,7 @@ extension Timestamp {
         let text = rfc3339
         let parts = text.prefix { $0 != "." }.split { $0 == "-" || $0 == "T" }
         guard parts.count == 4, let month = Int(parts[1]) else { return text }
-        let weekday = Self.weekdays[Int(CivilTime.weekday(ofDay: dayAndMillisecond.day))]
+        let weekday = Self.weekdays[Int(CivilTime.weekday(ofDaySinceEpoch: dayAndMillisecond.day))]
         return "\(weekday), \(parts[2]) \(Self.months[month - 1]) \(parts[0]) \(parts[3]) GMT"
     }
 
@@ -18,7 +18,7 @@ extension Timestamp {
     /// - Parameter now: The current time. A two-digit year resolves to the latest year that is at most 50 years ahead.
     public init?(httpDate text: String, now: Timestamp) {
         let parts = text.split { $0 == " " || $0 == "-" || $0 == "," }.map(String.init)
-        // Every format starts with the weekday, which is redundant.
+        // Every HTTP date format starts with the weekday, which is redundant and is not compared with the date.
         let isAsctime = parts.count == 5
         guard isAsctime || parts.count == 6 && ["GMT", "UTC"].contains(parts[5].uppercased()),
             Self.weekdays.contains(where: { parts[0].lowercased().hasPrefix($0.lowercased()) })

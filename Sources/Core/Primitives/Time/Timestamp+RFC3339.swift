@@ -2,12 +2,12 @@ extension Timestamp {
     /// The time in RFC 3339 format, in UTC with milliseconds, such as `2026-01-31T23:59:59.123Z`.
     public var rfc3339: String {
         let (days, millisecondOfDay) = dayAndMillisecond
-        let (year, month, day) = CivilTime.date(ofDay: days)
+        let (year, month, day) = CivilTime.date(ofDaySinceEpoch: days)
         // Writes the bytes directly for speed, because every task document has several timestamps. The capacity
         // suffices for any year.
         return String(unsafeUninitializedCapacity: 40) { text in
             var count = 0
-            func appendNumber(_ value: Int64, _ width: Int, _ separator: Unicode.Scalar) {
+            func appendNumber(_ value: Int64, minimumDigits width: Int, followedBy separator: Unicode.Scalar) {
                 let start = count
                 var rest = value.magnitude
                 while rest > 0 || count - start < width {
@@ -18,14 +18,14 @@ extension Timestamp {
                 text[count] = UInt8(ascii: separator)
                 count += 1
             }
-            if year < 0 { appendNumber(0, 0, "-") }
-            appendNumber(year, 4, "-")
-            appendNumber(month, 2, "-")
-            appendNumber(day, 2, "T")
-            appendNumber(millisecondOfDay / 3_600_000, 2, ":")
-            appendNumber(millisecondOfDay / 60_000 % 60, 2, ":")
-            appendNumber(millisecondOfDay / 1000 % 60, 2, ".")
-            appendNumber(millisecondOfDay % 1000, 3, "Z")
+            if year < 0 { appendNumber(0, minimumDigits: 0, followedBy: "-") }
+            appendNumber(year, minimumDigits: 4, followedBy: "-")
+            appendNumber(month, minimumDigits: 2, followedBy: "-")
+            appendNumber(day, minimumDigits: 2, followedBy: "T")
+            appendNumber(millisecondOfDay / 3_600_000, minimumDigits: 2, followedBy: ":")
+            appendNumber(millisecondOfDay / 60_000 % 60, minimumDigits: 2, followedBy: ":")
+            appendNumber(millisecondOfDay / 1000 % 60, minimumDigits: 2, followedBy: ".")
+            appendNumber(millisecondOfDay % 1000, minimumDigits: 3, followedBy: "Z")
             return count
         }
     }
@@ -34,20 +34,24 @@ extension Timestamp {
     /// leap second (`:60`) is read as the following second, and digits beyond milliseconds are dropped.
     public init?(rfc3339 text: String) {
         var scanner = Scanner(text: Array(text.utf8))
-        guard let year = scanner.readDigits(4), scanner.skip(anyOf: "-"), let month = scanner.readDigits(2),
-            scanner.skip(anyOf: "-"),
-            let day = scanner.readDigits(2), scanner.skip(anyOf: "Tt"), let hour = scanner.readDigits(2),
-            scanner.skip(anyOf: ":"),
-            let minute = scanner.readDigits(2), scanner.skip(anyOf: ":"), let second = scanner.readDigits(2),
-            (1...12).contains(month), day >= 1, day <= CivilTime.daysInMonth(month, of: year), hour < 24, minute < 60,
+        guard let year = scanner.readNumber(digitCount: 4), scanner.consumeIfPresent(anyOf: "-"),
+            let month = scanner.readNumber(digitCount: 2),
+            scanner.consumeIfPresent(anyOf: "-"),
+            let day = scanner.readNumber(digitCount: 2), scanner.consumeIfPresent(anyOf: "Tt"),
+            let hour = scanner.readNumber(digitCount: 2),
+            scanner.consumeIfPresent(anyOf: ":"),
+            let minute = scanner.readNumber(digitCount: 2), scanner.consumeIfPresent(anyOf: ":"),
+            let second = scanner.readNumber(digitCount: 2),
+            (1...12).contains(month), day >= 1, day <= CivilTime.daysInMonth(month, ofYear: year), hour < 24,
+            minute < 60,
             second <= 60
         else { return nil }
         var fraction: Int64 = 0
-        if scanner.skip(anyOf: ".") {
-            guard let milliseconds = scanner.readFraction() else { return nil }
+        if scanner.consumeIfPresent(anyOf: ".") {
+            guard let milliseconds = scanner.readFractionAsMilliseconds() else { return nil }
             fraction = milliseconds
         }
-        guard let offset = scanner.readUTCOffset(), scanner.isAtEnd else { return nil }
+        guard let offset = scanner.readUTCOffsetMinutes(), scanner.isAtEnd else { return nil }
         let days = CivilTime.daysSinceEpoch(year: year, month: month, day: day)
         let minutes = days * 1440 + hour * 60 + minute - offset
         self.init(milliseconds: (minutes * 60 + second) * 1000 + fraction)
@@ -61,8 +65,8 @@ private struct Scanner {
 
     var isAtEnd: Bool { position == text.count }
 
-    /// Reads a number of exactly `width` digits.
-    mutating func readDigits(_ width: Int) -> Int64? {
+    /// Reads a number of exactly `width` digits. Returns nil if the input does not continue with that many digits.
+    mutating func readNumber(digitCount width: Int) -> Int64? {
         guard position + width <= text.count else { return nil }
         var value: Int64 = 0
         for byte in text[position..<position + width] {
@@ -74,14 +78,15 @@ private struct Scanner {
     }
 
     /// Consumes the next byte if `bytes` contains it, and returns whether a byte was consumed.
-    mutating func skip(anyOf bytes: String) -> Bool {
+    mutating func consumeIfPresent(anyOf bytes: String) -> Bool {
         guard position < text.count, bytes.utf8.contains(text[position]) else { return false }
         position += 1
         return true
     }
 
-    /// Reads one or more fractional digits, and returns their value in milliseconds.
-    mutating func readFraction() -> Int64? {
+    /// Reads one or more digits of a fraction of a second, and returns their value in milliseconds. Returns nil if
+    /// there is no digit.
+    mutating func readFractionAsMilliseconds() -> Int64? {
         var value: Int64 = 0
         var digits = 0
         while position < text.count, (0x30...0x39).contains(text[position]) {
@@ -94,11 +99,12 @@ private struct Scanner {
         return value
     }
 
-    /// Reads `Z`, `+hh:mm` or `-hh:mm`, and returns the offset in minutes east of UTC.
-    mutating func readUTCOffset() -> Int64? {
-        if skip(anyOf: "Zz") { return 0 }
+    /// Reads `Z`, `+hh:mm` or `-hh:mm`, and returns the offset in minutes east of UTC. Returns nil for other input.
+    mutating func readUTCOffsetMinutes() -> Int64? {
+        if consumeIfPresent(anyOf: "Zz") { return 0 }
         let isWest = position < text.count && text[position] == UInt8(ascii: "-")
-        guard skip(anyOf: "+-"), let hours = readDigits(2), skip(anyOf: ":"), let minutes = readDigits(2), hours < 24,
+        guard consumeIfPresent(anyOf: "+-"), let hours = readNumber(digitCount: 2), consumeIfPresent(anyOf: ":"),
+            let minutes = readNumber(digitCount: 2), hours < 24,
             minutes < 60
         else {
             return nil

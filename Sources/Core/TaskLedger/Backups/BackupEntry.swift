@@ -9,8 +9,8 @@ public enum BackupEntry: Hashable, Sendable {
     case task(TaskRecord)
     case workflowHeader(TaskRecord)
     case step(TaskRecord)
-    /// The workflow's record after its last step was exported. The record is nil if the workflow finished and was
-    /// evicted during the export.
+    /// Ends a workflow in the backup file, with the workflow's record as it was after the last step was exported. The
+    /// record is nil if the workflow finished and was evicted during the export.
     case workflowTrailer(TaskID, TaskRecord?)
 
     public var record: TaskRecord? {
@@ -31,7 +31,8 @@ public enum BackupEntry: Hashable, Sendable {
         }
     }
 
-    /// The key shard whose home restores the entry. Nil if the entry goes to the ledger of its workflow.
+    /// The key shard that determines which ledger restores the entry. Nil for a workflow's steps and trailer, which go
+    /// to the same ledger as the workflow's header.
     public var shard: KeyShard? {
         switch self {
         case .key(let binding): binding.name.shard
@@ -52,7 +53,7 @@ public enum BackupEntry: Hashable, Sendable {
 /// Keys come first, so the task of each key follows later unless it was evicted. IDs increase with time, so a task
 /// follows its dependencies. The steps of a workflow sort at the workflow's ID.
 public enum BackupPosition: Hashable, Sendable {
-    /// A key of a shard. A nil name is the position before the shard's first key.
+    /// The position of an idempotency key within its shard. A nil name is the position before the shard's first key.
     case key(KeyShard, KeyName?)
     case task(TaskID, step: TaskID)
 
@@ -64,7 +65,7 @@ public enum BackupPosition: Hashable, Sendable {
     /// The ID of the task or workflow at this position, or nil at a key.
     public var id: TaskID? { if case .task(let id, _) = self { id } else { nil } }
 
-    /// The workflow that is only partly exported at this position, if any.
+    /// The workflow whose export has started but not finished at this position, or nil if there is none.
     public var incompleteWorkflow: TaskID? { id.flatMap { self == .afterTask($0) ? nil : $0 } }
 
     /// Returns whether this position comes before `other`. Keys of the same shard are not compared, because one ledger

@@ -9,9 +9,9 @@ public struct BackupOutcomes: Hashable, Sendable {
     /// The newest backup task that has ended.
     public var lastTask: TaskID
 
-    /// Returns `known` updated with the outcome of one backup task, or nil if that outcome is already covered. Outcomes
-    /// are reported again after a failover.
-    static func addingOutcome(_ id: TaskID, isSuccess: Bool, at end: Timestamp, after known: Self?) -> Self? {
+    /// Returns `known` updated with the outcome of one backup task. Returns nil if `known` already includes that
+    /// outcome or a later one, which happens because outcomes are reported again after a failover.
+    static func addingOutcome(ofTask id: TaskID, isSuccess: Bool, endedAt end: Timestamp, to known: Self?) -> Self? {
         if let success = known?.lastSuccess, end <= success { return nil }
         if isSuccess { return Self(lastSuccess: end, failures: 0, lastTask: max(id, known?.lastTask ?? id)) }
         if let known, id <= known.lastTask { return nil }
@@ -19,13 +19,13 @@ public struct BackupOutcomes: Hashable, Sendable {
     }
 }
 
-/// A busy ledger evicts completed tasks within minutes, so backup outcomes are stored as a reserved key under the
-/// schedule's ordering key, like the markers of `Firing`. The key is replicated, moves with the schedule's shard, and
-/// is not exported.
+/// Stores the outcomes of a backup schedule in a reserved idempotency key, because a busy ledger evicts the completed
+/// backup tasks within minutes. The key is scoped by the schedule's ordering key, so it is replicated and moves with
+/// the schedule's shard. Backups do not include the key.
 extension OwnedLedger {
     /// Returns the outcomes that were recorded since the schedule was created, or nil if there are none.
-    func backupOutcomes(of schedule: String, created: Timestamp) -> BackupOutcomes? {
-        guard let binding = primary.state.keys[Self.outcomesKey(of: schedule)],
+    func backupOutcomes(ofSchedule schedule: String, createdAt created: Timestamp) -> BackupOutcomes? {
+        guard let binding = primary.state.keys[Self.outcomesKey(ofSchedule: schedule)],
             binding.task.createdAt >= created
         else { return nil }
         let success = Int64(bitPattern: binding.body.high)
@@ -35,17 +35,17 @@ extension OwnedLedger {
     }
 
     /// Records the outcome of a schedule's backup task, and returns whether the outcome was new.
-    mutating func recordBackupOutcome(
-        _ task: TaskRecord, of schedule: String, created: Timestamp, at now: Instant
+    mutating func recordBackupOutcomeIfNew(
+        of task: TaskRecord, schedule: String, scheduleCreatedAt: Timestamp, at now: Instant
     ) -> Bool {
-        let name = Self.outcomesKey(of: schedule)
+        let name = Self.outcomesKey(ofSchedule: schedule)
         guard shards.acceptsKeys(of: name.shard), let end = task.finishedAt,
-            task.id.createdAt >= created,
+            task.id.createdAt >= scheduleCreatedAt,
             let outcomes = BackupOutcomes.addingOutcome(
-                task.id, isSuccess: task.status == .completed, at: end,
-                after: backupOutcomes(of: schedule, created: created))
+                ofTask: task.id, isSuccess: task.status == .completed, endedAt: end,
+                to: backupOutcomes(ofSchedule: schedule, createdAt: scheduleCreatedAt))
         else { return false }
-        // A binding replaces another one only if it expires later.
+        // The new binding must expire later than the previous one, or the ledger would keep the previous binding.
         let previous = primary.state.keys[name]?.expiresAt ?? now
         let until = max(now + Limits.backupOutcomeRetention, previous + .milliseconds(10))
         let body = BodyDigest(high: UInt64(bitPattern: outcomes.lastSuccess?.milliseconds ?? 0), low: outcomes.failures)
@@ -53,14 +53,15 @@ extension OwnedLedger {
         return true
     }
 
-    private static func outcomesKey(of schedule: String) -> KeyName {
+    private static func outcomesKey(ofSchedule schedule: String) -> KeyName {
         KeyName(
             key: TaskSpec.reservedKeyPrefix + "backup/outcomes",
-            orderingKey: TaskSpec.scheduleOrderingKey(for: schedule))
+            orderingKey: TaskSpec.scheduleOrderingKey(forSchedule: schedule))
     }
 }
 
 extension Limits {
-    /// How long the outcomes are kept after a schedule's last backup. It covers monthly schedules.
+    /// How long a backup schedule's outcomes are kept after its last backup. The period is long enough for monthly
+    /// schedules.
     fileprivate static let backupOutcomeRetention = Duration.seconds(45 * 86_400)
 }

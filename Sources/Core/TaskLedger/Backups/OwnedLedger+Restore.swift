@@ -2,7 +2,7 @@ import ApusPrimitives
 
 /// Checks backup entries against the ledger's tasks and keys. `TaskOwner+Restore.swift` describes the rules.
 extension OwnedLedger {
-    func isNewBinding(_ binding: KeyBinding, at now: Instant) -> Bool {
+    func isRestorableBinding(_ binding: KeyBinding, at now: Instant) -> Bool {
         binding.expiresAt > now && primary.state.keys[binding.name].map { $0.expiresAt <= now } ?? true
     }
 
@@ -15,10 +15,10 @@ extension OwnedLedger {
     }
 
     /// Returns the failure for an unfinished restored task that must not run, or nil if the task may run.
-    func restoreFailure(for task: TaskRecord, at now: Instant, _ timestamp: Timestamp)
+    func failureForRestoredTask(_ task: TaskRecord, at now: Instant, timestamp: Timestamp)
         -> TaskFailure?
     {
-        if let other = conflictingTask(of: task, at: now, timestamp) {
+        if let other = otherTaskHoldingIdempotencyKey(of: task, at: now, timestamp: timestamp) {
             return TaskFailure(
                 type: "replaced",
                 message: "the task was restored from a backup, but its idempotency key now belongs to task \(other)",
@@ -31,9 +31,9 @@ extension OwnedLedger {
             message: "this at-most-once task was restored from a backup and may already have run", isRetryable: false)
     }
 
-    /// Returns another task that was bound to this task's idempotency key within this task's idempotency window.
-    /// Outside the window, a key may be reused.
-    func conflictingTask(of task: TaskRecord, at now: Instant, _ timestamp: Timestamp) -> TaskID? {
+    /// Returns the other task to which this task's idempotency key is bound, or nil if there is no conflict. Two tasks
+    /// conflict only if their idempotency windows overlap, because a key may be reused after its window.
+    func otherTaskHoldingIdempotencyKey(of task: TaskRecord, at now: Instant, timestamp: Timestamp) -> TaskID? {
         guard let name = task.spec.keyName, let window = task.spec.idempotency?.window,
             let bound = primary.state.keys[name], bound.task != task.id
         else { return nil }
@@ -41,11 +41,11 @@ extension OwnedLedger {
         return bound.task.createdAt < end && task.id.createdAt < timestamp + (bound.expiresAt - now) ? bound.task : nil
     }
 
-    /// Records that more parents may be restored. The marker is stored like an idempotency key, so that the next
-    /// primary has it too.
-    mutating func markParentsPendingRestore(at now: Instant) {
+    /// Records that a restore is in progress, so that tasks whose parents are still missing keep waiting for them. The
+    /// marker is stored like an idempotency key, so it survives a failover.
+    mutating func recordThatParentsMayBeRestored(at now: Instant) {
         let mark = KeyBinding(
-            name: OrphanedCopy.restoreMarkerKey(of: primary.id), body: BodyDigest(high: 0, low: 0),
+            name: OrphanedCopy.restoreInProgressMarkerKey(of: primary.id), body: BodyDigest(high: 0, low: 0),
             task: TaskID(high: 0, low: 0), expiresAt: now + Limits.restoreGracePeriod)
         bindKeys([mark])
     }

@@ -3,12 +3,14 @@ public import ApusPrimitives
 /// A request for the entries of one ledger that follow a backup position.
 public struct ExportRequest: Hashable, Sendable {
     public var ledger: LedgerID
-    /// The view in which all ledgers must respond for this page, so that each key shard has exactly one home.
+    /// The number of the view in which all ledgers must serve this page. Using one view ensures that each key shard is
+    /// exported by exactly one ledger.
     public var view: UInt64
     public var after: BackupPosition
-    /// The last position to export, because another ledger has stopped there.
+    /// The last position to export. The page cannot extend beyond the position at which another ledger has stopped.
     public var upTo: BackupPosition
-    /// The last task ID of the backup. Without this limit, an export might never finish while new tasks arrive.
+    /// The highest task ID that the backup includes. Without this limit, an export might never finish while new tasks
+    /// arrive.
     public var newest: TaskID
 
     public init(ledger: LedgerID, view: UInt64, after: BackupPosition, upTo: BackupPosition, newest: TaskID) {
@@ -23,7 +25,8 @@ public struct ExportRequest: Hashable, Sendable {
 public struct ExportPart: Hashable, Sendable {
     /// The entries, sorted by position.
     public var entries: [BackupEntry]
-    /// The position up to which the ledger has exported everything. Nil if it has exported the whole requested range.
+    /// The position at which the ledger stopped because the response was full. Nil if the ledger has exported the whole
+    /// requested range.
     public var stoppedAt: BackupPosition?
     /// An upper bound on the IDs of all tasks that the ledger has accepted so far.
     public var newest: TaskID
@@ -48,22 +51,23 @@ public struct ExportPart: Hashable, Sendable {
 /// - A key precedes its task, and a task precedes the tasks that depend on it.
 /// - A workflow is written as a header, its steps (including those added during the backup) and a trailer.
 extension TaskOwner {
-    /// Returns this ledger's part of one backup page.
+    /// Returns one ledger's part of a backup page.
     ///
-    /// - Parameter number: The effect `accepted(number)` follows once the exported state is committed.
-    /// - Returns: Nil if this node is not the ledger's primary, or has not finished the recovery scan.
-    public mutating func export(
-        _ request: ExportRequest, request number: UInt64, at now: Instant, timestamp: Timestamp
+    /// - Parameter requestID: Identifies the `accepted` effect that is emitted once the exported state is committed.
+    /// - Returns: Nil if this node is not the ledger's primary, or is still scanning the ledger after a failover.
+    public mutating func exportBackupPart(
+        _ request: ExportRequest, requestID: UInt64, at now: Instant, timestamp: Timestamp
     ) -> ExportPart? {
         guard let index = ledgerIndex(of: request.ledger), !ledgers[index].recovery.isScanning else { return nil }
-        // Use the clock too, because the newest task may have been evicted while its key is still bound.
+        // The newest task may have been evicted while its key is still bound, so the upper bound on task IDs must also
+        // cover the current time.
         let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
         var builder = ExportPartBuilder(
-            request: request, budget: Bound.backupPart.limited(to: settings.tasksPerStep).budget,
+            request: request, budget: Bound.backupPart.limited(toCount: settings.tasksPerStep).budget,
             part: ExportPart(newest: max(clock, ledgers[index].primary.state.tasks.newest ?? clock)),
             position: request.after)
-        if builder.addKeys(of: ledgers[index], at: now) { builder.addTasks(of: ledgers[index]) }
-        ledgers[index].deferUntilVisible(.accepted(request: number))
+        if builder.addKeysWhileTheyFit(of: ledgers[index], at: now) { builder.addTasks(of: ledgers[index]) }
+        ledgers[index].deferUntilVisibleToClients(.accepted(request: requestID))
         return builder.part
     }
 }
@@ -76,7 +80,7 @@ private struct ExportPartBuilder {
     /// The position of the last entry that was examined.
     var position: BackupPosition
 
-    mutating func addKeys(of ledger: OwnedLedger, at now: Instant) -> Bool {
+    mutating func addKeysWhileTheyFit(of ledger: OwnedLedger, at now: Instant) -> Bool {
         guard case .key(let first, let name) = request.after else { return true }
         for shard in ledger.shards.sorted() where shard >= first {
             guard !request.upTo.precedes(.key(shard, nil)) else { return false }
@@ -97,31 +101,36 @@ private struct ExportPartBuilder {
     /// Returns whether a key must not be exported. Ledger markers and schedule firing keys contain ledger and view
     /// numbers, which mean something different in another cluster.
     private static func isClusterSpecific(_ name: KeyName) -> Bool {
-        OrphanedCopy.isMarker(name) || name.orderingKey?.hasPrefix(TaskSpec.scheduleOrderingKey(for: "")) == true
+        OrphanedCopy.isMarkerKey(name)
+            || name.orderingKey?.hasPrefix(TaskSpec.scheduleOrderingKey(forSchedule: "")) == true
     }
 
     mutating func addTasks(of ledger: OwnedLedger) {
         if case .task(let id, let step) = request.after, request.after.incompleteWorkflow != nil,
             let root = ledger.primary.state[id], root.spec.isWorkflow
         {
-            guard addSteps(of: root, after: step, ledger) else { return }
+            guard addStepsWhileTheyFit(ofWorkflow: root, after: step, in: ledger) else { return }
         }
         var last = request.after.id
         while let record = ledger.primary.state.tasks.firstRecord(after: last) {
             last = record.id
             if record.spec.isWorkflow {
-                guard addEntry(.workflowHeader(record)), addSteps(of: record, after: nil, ledger) else { return }
+                guard addEntryIfItFits(.workflowHeader(record)),
+                    addStepsWhileTheyFit(ofWorkflow: record, after: nil, in: ledger)
+                else { return }
             } else if let root = record.spec.workflow?.workflow, ledger.primary.state.contains(root) {
-                guard addEntry(nil, at: .afterTask(record.id)) else { return }
+                guard addEntryIfItFits(nil, at: .afterTask(record.id)) else { return }
             } else {
-                guard addEntry(.task(exportedRecord(record))) else { return }
+                guard addEntryIfItFits(.task(exportedRecord(record))) else { return }
             }
         }
     }
 
-    /// Adds a workflow's steps and its trailer. Includes steps that are newer than the export, because a step that is
-    /// exported as completed may have added them.
-    private mutating func addSteps(of root: TaskRecord, after step: TaskID?, _ ledger: OwnedLedger) -> Bool {
+    /// Adds a workflow's steps and its trailer, and returns false if they do not all fit in this page. Includes steps
+    /// that were created after the export started, because an exported step that has completed may have added them.
+    private mutating func addStepsWhileTheyFit(ofWorkflow root: TaskRecord, after step: TaskID?, in ledger: OwnedLedger)
+        -> Bool
+    {
         var members = SortedChunks<TaskID>()
         for id in ledger.workflows[root.id]?.members.sorted() ?? [] { members.insert(id) }
         let groups: [SortedChunks<TaskID>] = ledger.workflows[root.id]?.groups.map(\.members) ?? []
@@ -130,13 +139,13 @@ private struct ExportPartBuilder {
         while let id = lists.compactMap({ ids in ids.position(after: last).map { ids[$0] } }).min() {
             last = id
             let entry: BackupEntry? = ledger.primary.state[id].map { .step(exportedRecord($0)) }
-            guard addEntry(entry, at: .task(root.id, step: id)) else { return false }
+            guard addEntryIfItFits(entry, at: .task(root.id, step: id)) else { return false }
         }
-        return addEntry(.workflowTrailer(root.id, exportedRecord(root)))
+        return addEntryIfItFits(.workflowTrailer(root.id, exportedRecord(root)))
     }
 
-    /// Returns the record without references to tasks that are newer than the export. After a restore, the task creates
-    /// its webhook delivery again, or starts its wait again.
+    /// Returns the record without references to tasks that were created after the export started, and are therefore not
+    /// in the backup. After a restore, the task creates its webhook delivery again, or starts its wait again.
     private func exportedRecord(_ record: TaskRecord) -> TaskRecord {
         var record = record
         let newest = request.newest
@@ -152,19 +161,21 @@ private struct ExportPartBuilder {
         return record
     }
 
-    private mutating func addEntry(_ entry: BackupEntry) -> Bool { addEntry(entry, at: entry.position) }
+    private mutating func addEntryIfItFits(_ entry: BackupEntry) -> Bool { addEntryIfItFits(entry, at: entry.position) }
 
-    /// Adds an entry and advances to `next`, if the requested range and the budget allow it.
+    /// Adds an entry and advances to `entryPosition`. Returns false if the position is beyond the requested range, or
+    /// the page is full.
     ///
-    /// - Parameter entry: Nil if there is nothing to export at `next`. The position still counts against the budget.
-    private mutating func addEntry(_ entry: BackupEntry?, at next: BackupPosition) -> Bool {
-        guard !request.upTo.precedes(next) else { return false }
-        guard budget.reserve(entry?.cost ?? 0) else {
+    /// - Parameter entry: Nil if there is nothing to export at the position. The position still counts against the
+    ///   page's budget.
+    private mutating func addEntryIfItFits(_ entry: BackupEntry?, at entryPosition: BackupPosition) -> Bool {
+        guard !request.upTo.precedes(entryPosition) else { return false }
+        guard budget.tryReserve(bytes: entry?.cost ?? 0) else {
             part.stoppedAt = position
             return false
         }
         if let entry { part.entries.append(entry) }
-        position = next
+        position = entryPosition
         return true
     }
 }

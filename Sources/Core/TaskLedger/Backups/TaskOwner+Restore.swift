@@ -5,8 +5,8 @@ public enum TaskPresence: UInt8, Hashable, Sendable, CaseIterable {
     case unknown = 0
     case present
     case evicted
-    /// The task is older than a task that the ledger has evicted. This matters only if the task belonged to this
-    /// ledger.
+    /// The ledger may have evicted the task, because it has evicted a newer one. This is relevant only if the task
+    /// originally belonged to this ledger.
     case possiblyEvicted
 }
 
@@ -16,7 +16,7 @@ public enum RestoreDecision: Hashable, Sendable {
         public var tasks = 0
         public var workflows = 0
         public var keys = 0
-        /// The number of restored tasks that were unfinished and were failed because they must not run.
+        /// The number of unfinished tasks that were restored as failed, because running them would be unsafe.
         public var failed = 0
 
         public init() {}
@@ -54,13 +54,13 @@ public enum RestoreDecision: Hashable, Sendable {
 extension TaskOwner {
     /// Returns for each task whether the ledger has it or has evicted it.
     ///
-    /// - Parameter request: The effect `accepted(request)` follows once the reported state is committed.
+    /// - Parameter requestID: Identifies the `accepted` effect that is emitted once the reported state is committed.
     /// - Returns: Nil if this node is not the ledger's primary.
-    public mutating func checkPresence(
-        of ids: [TaskID], in ledger: LedgerID, request: UInt64, at now: Instant
+    public mutating func queryPresence(
+        ofTasks ids: [TaskID], in ledger: LedgerID, requestID: UInt64, at now: Instant
     ) -> [TaskPresence]? {
         guard let index = ledgerIndex(of: ledger) else { return nil }
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         let state = ledgers[index].primary.state
         return ids.map { id in
             if state.contains(id) { return .present }
@@ -70,50 +70,54 @@ extension TaskOwner {
         }
     }
 
-    /// Restores backup entries into a ledger, or none of them if the ledger is not ready or lacks capacity.
+    /// Restores backup entries into a ledger. Restores none of them if the ledger is not ready or lacks capacity.
     ///
     /// - Parameters:
-    ///   - entries: Entries whose tasks no other ledger has.
-    ///   - request: If the result is `done`, the effect `accepted(request)` follows once the entries are committed.
+    ///   - entries: The entries to restore. The caller must have checked that no other ledger has their tasks.
+    ///   - requestID: If the result is `done`, identifies the `accepted` effect that is emitted once the entries are
+    ///     committed.
     public mutating func restore(
-        _ entries: [BackupEntry], into ledger: LedgerID, request: UInt64, at now: Instant, timestamp: Timestamp
+        _ entries: [BackupEntry], into ledger: LedgerID, requestID: UInt64, at now: Instant, timestamp: Timestamp
     ) -> RestoreDecision {
         guard let index = ledgerIndex(of: ledger), !ledgers[index].mayBeDeleted, !ledgers[index].recovery.isScanning,
             entries.compactMap(\.shard).allSatisfy({ ledgers[index].shards.acceptsKeys(of: $0) })
         else { return .retryLater }
         var (unfinished, keys): ([TaskSpec], [KeyBinding]) = ([], [])
         for entry in entries {
-            if case .key(let binding) = entry, ledgers[index].isNewBinding(binding, at: now) { keys.append(binding) }
+            if case .key(let binding) = entry, ledgers[index].isRestorableBinding(binding, at: now) {
+                keys.append(binding)
+            }
             guard let record = entry.record, !record.status.isFinal, !ledgers[index].primary.state.contains(record.id)
             else { continue }
             unfinished.append(record.spec)
         }
-        guard capacityRejection(for: unfinished, keys: keys.map(\.name), in: index, at: now) == nil else {
+        guard capacityRejection(for: unfinished, keys: keys.map(\.name), inLedgerAt: index, at: now) == nil else {
             return .full
         }
         var counts = RestoreDecision.Counts()
         counts.keys = keys.count
         if !keys.isEmpty { ledgers[index].bindKeys(keys) }
         if entries.contains(where: { $0.record?.pendingParents.isEmpty == false }) {
-            ledgers[index].markParentsPendingRestore(at: now)
+            ledgers[index].recordThatParentsMayBeRestored(at: now)
         }
-        for entry in entries { restore(entry, in: index, &counts, at: now, timestamp) }
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        for entry in entries { restoreEntry(entry, inLedgerAt: index, counts: &counts, at: now, timestamp: timestamp) }
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return .done(counts)
     }
 
-    private mutating func restore(
-        _ entry: BackupEntry, in index: Int, _ counts: inout RestoreDecision.Counts, at now: Instant,
-        _ timestamp: Timestamp
+    private mutating func restoreEntry(
+        _ entry: BackupEntry, inLedgerAt index: Int, counts: inout RestoreDecision.Counts, at now: Instant,
+        timestamp: Timestamp
     ) {
         switch entry {
         case .key: break
         case .task(var task), .step(var task):
             if case .step = entry, !ledgers[index].awaitsRestoredSteps(ofWorkflow: entry.position.id) { return }
             guard ledgers[index].isUnknownTask(task.id) else { return }
-            let failure = task.status.isFinal ? nil : ledgers[index].restoreFailure(for: task, at: now, timestamp)
+            let failure =
+                task.status.isFinal ? nil : ledgers[index].failureForRestoredTask(task, at: now, timestamp: timestamp)
             task.prepareForRestore(failingWith: failure, at: timestamp)
-            recordRestored(task, in: index)
+            appendRestoredEvent(for: task, inLedgerAt: index)
             counts.tasks += 1
             if failure != nil { counts.failed += 1 }
         case .workflowHeader(let exported):
@@ -121,7 +125,7 @@ extension TaskOwner {
             var root = exported.withoutOutcome
             root.isBeingRestored = true
             root.isCancelRequested = false
-            recordRestored(root, in: index)
+            appendRestoredEvent(for: root, inLedgerAt: index)
             counts.workflows += 1
         case .workflowTrailer(let id, let exported):
             guard ledgers[index].awaitsRestoredSteps(ofWorkflow: id), let header = ledgers[index].primary.state[id]
@@ -136,39 +140,42 @@ extension TaskOwner {
                     isRetryable: false)
                 root.apply(.workflowEnded(id, .cancelled, failure, at: timestamp))
             } else if !root.status.isFinal {
-                let isReplaced = ledgers[index].conflictingTask(of: root, at: now, timestamp) != nil
+                let isReplaced =
+                    ledgers[index].otherTaskHoldingIdempotencyKey(of: root, at: now, timestamp: timestamp) != nil
                 root.isCancelRequested = root.isCancelRequested || header.isCancelRequested || isReplaced
             }
-            recordRestored(root, in: index)
+            appendRestoredEvent(for: root, inLedgerAt: index)
             if !root.status.isFinal { parents.addBlockedTask(root) }
             dirtyWorkflows.insert(id)
         }
     }
 
-    private mutating func recordRestored(_ task: TaskRecord, in index: Int) {
-        appendEvent(.restored(task), in: index, then: task.status.isFinal ? .ended(task.id) : nil)
+    private mutating func appendRestoredEvent(for task: TaskRecord, inLedgerAt index: Int) {
+        appendEvent(.restored(task), inLedgerAt: index, afterCommit: task.status.isFinal ? .ended(task.id) : nil)
     }
 
-    /// Returns whether an unknown parent task may still arrive in a later part of a backup.
+    /// Returns whether a restore may still be in progress, so that a parent task that no node knows may yet arrive from
+    /// the backup.
     func awaitsRestoredParents(at now: Instant) -> Bool {
         ledgers.indices.contains { index in
-            let name = OrphanedCopy.restoreMarkerKey(of: ledgers[index].primary.id)
+            let name = OrphanedCopy.restoreInProgressMarkerKey(of: ledgers[index].primary.id)
             return ledgers[index].primary.state.keys[name].map { $0.expiresAt > now } ?? false
         }
     }
 }
 
 extension TaskRecord {
-    /// Whether this is a workflow that is being restored and whose trailer has not arrived.
+    /// Whether this record is a workflow that is being restored from a backup, and whose last backup entry (the
+    /// trailer) has not arrived.
     var awaitsSteps: Bool { isBeingRestored && !status.isFinal }
 
-    /// Drops the exported lease, whose holder is unknown in this cluster, and applies `failure` or a requested
-    /// cancellation.
+    /// Drops the lease recorded in the backup, because its holder is unknown in this cluster. Then fails the task if
+    /// `failure` is not nil, or cancels it if cancellation was requested.
     fileprivate mutating func prepareForRestore(failingWith failure: TaskFailure?, at now: Timestamp) {
         progress = nil
         guard !status.isFinal else {
-            // Otherwise the task's outcome would cancel its nested workflow again while that workflow is being
-            // restored.
+            // Drop the finished task's open wait. Otherwise, its outcome would cancel its nested workflow again while
+            // that workflow is being restored.
             if spec.type == TaskSpec.nestedType { awaited = awaited.filter { !$0.isOpen } }
             return
         }
@@ -182,6 +189,7 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// How long a ledger declares no parent lost after restoring a task with unfinished dependencies.
+    /// How long a ledger keeps waiting for unknown parent tasks after it has restored a task with unfinished
+    /// dependencies.
     static let restoreGracePeriod = Duration.seconds(3600)
 }

@@ -1,11 +1,11 @@
-/// A value with a default that `Boxed` does not need to store.
+/// A value that `Boxed` can hold. `init()` creates the default value, which takes no storage.
 protocol Boxable: Hashable, Sendable {
     init()
 }
 
 /// Out-of-line storage for rarely set fields. The box takes 8 bytes, and allocates memory only for a non-default value.
 struct Boxed<Value: Boxable>: Hashable, Sendable {
-    /// One element, or none for the default value, so that equal values have equal storage.
+    /// The stored value as a one-element array. Empty for the default value, so that equal values have equal storage.
     private var storage: [Value] = []
 
     /// The stored value, or nil if the value is the default.
@@ -18,13 +18,13 @@ struct Boxed<Value: Boxable>: Hashable, Sendable {
 
     /// Mutates the value, and frees the storage if the value becomes the default.
     ///
-    /// - Parameter isDefault: Whether `change` sets a field to its default.
-    mutating func updateValue(isDefault: Bool, _ change: (inout Value) -> Void) {
+    /// - Parameter isSettingDefault: Whether `change` sets a field to its default value.
+    mutating func updateValue(isSettingDefault: Bool, _ change: (inout Value) -> Void) {
         if storage.isEmpty {
-            guard !isDefault else { return }
+            guard !isSettingDefault else { return }
             storage.append(Value())
         }
         change(&storage[0])
-        if isDefault, storage[0] == Value() { storage = [] }
+        if isSettingDefault, storage[0] == Value() { storage = [] }
     }
 }

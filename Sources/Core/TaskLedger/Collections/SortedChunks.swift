@@ -65,15 +65,15 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return Swift.max(0, low - 1)
     }
 
-    /// Returns the number of elements in a chunk that sort before `key`, including equal keys if `isAfterEqual` is
-    /// true.
-    private func offset(of key: Element.Key, in chunk: Int, isAfterEqual: Bool) -> Int {
+    /// Returns the number of elements in a chunk that sort before `key`. Also counts elements with an equal key if
+    /// `afterEqualKeys` is true.
+    private func offset(of key: Element.Key, inChunk chunk: Int, afterEqualKeys: Bool) -> Int {
         var low = 0
         var high = chunks[chunk].elements.count
         while low < high {
             let middle = (low + high) / 2
             let found = chunks[chunk].elements[middle].key
-            if isAfterEqual ? key < found : !(found < key) { high = middle } else { low = middle + 1 }
+            if afterEqualKeys ? key < found : !(found < key) { high = middle } else { low = middle + 1 }
         }
         return low
     }
@@ -82,7 +82,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
     func position(of key: Element.Key) -> Position? {
         guard !chunks.isEmpty else { return nil }
         let chunk = chunkIndex(for: key)
-        let offset = offset(of: key, in: chunk, isAfterEqual: false)
+        let offset = offset(of: key, inChunk: chunk, afterEqualKeys: false)
         guard offset < chunks[chunk].elements.count, chunks[chunk].elements[offset].key == key else { return nil }
         return Position(chunk: chunk, offset: offset)
     }
@@ -92,7 +92,8 @@ struct SortedChunks<Element: Ordered>: Sendable {
         guard !chunks.isEmpty else { return nil }
         guard let key else { return Position(chunk: 0, offset: 0) }
         let chunk = chunkIndex(for: key)
-        return normalized(Position(chunk: chunk, offset: offset(of: key, in: chunk, isAfterEqual: true)))
+        return firstValidPosition(
+            atOrAfter: Position(chunk: chunk, offset: offset(of: key, inChunk: chunk, afterEqualKeys: true)))
     }
 
     /// Returns the position of the last element with a smaller key, or of the last element if `key` is nil.
@@ -100,17 +101,17 @@ struct SortedChunks<Element: Ordered>: Sendable {
         guard let last = chunks.last else { return nil }
         guard let key else { return Position(chunk: chunks.count - 1, offset: last.elements.count - 1) }
         var chunk = chunkIndex(for: key)
-        var offset = offset(of: key, in: chunk, isAfterEqual: false)
+        var offset = offset(of: key, inChunk: chunk, afterEqualKeys: false)
         while offset == 0 {
             guard chunk > 0 else { return nil }
             chunk -= 1
-            offset = self.offset(of: key, in: chunk, isAfterEqual: false)
+            offset = self.offset(of: key, inChunk: chunk, afterEqualKeys: false)
         }
         return Position(chunk: chunk, offset: offset - 1)
     }
 
     func position(after position: Position) -> Position? {
-        normalized(Position(chunk: position.chunk, offset: position.offset + 1))
+        firstValidPosition(atOrAfter: Position(chunk: position.chunk, offset: position.offset + 1))
     }
 
     func position(before position: Position) -> Position? {
@@ -119,7 +120,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return Position(chunk: position.chunk - 1, offset: chunks[position.chunk - 1].elements.count - 1)
     }
 
-    private func normalized(_ position: Position) -> Position? {
+    private func firstValidPosition(atOrAfter position: Position) -> Position? {
         if position.offset < chunks[position.chunk].elements.count { return position }
         return position.chunk + 1 < chunks.count ? Position(chunk: position.chunk + 1, offset: 0) : nil
     }
@@ -129,11 +130,11 @@ struct SortedChunks<Element: Ordered>: Sendable {
     mutating func insert(_ element: Element) {
         count += 1
         let key = element.key
-        guard !chunks.isEmpty else { return insertChunk(with: element, at: 0) }
+        guard !chunks.isEmpty else { return insertChunk(with: element, atChunkIndex: 0) }
         var chunk = chunkIndex(for: key)
-        var offset = offset(of: key, in: chunk, isAfterEqual: true)
+        var offset = offset(of: key, inChunk: chunk, afterEqualKeys: true)
         if chunks[chunk].elements.count >= capacity {
-            if offset == chunks[chunk].elements.count { return insertChunk(with: element, at: chunk + 1) }
+            if offset == chunks[chunk].elements.count { return insertChunk(with: element, atChunkIndex: chunk + 1) }
             let half = capacity / 2
             let second = Deque(chunks[chunk].elements.suffix(from: half))
             chunks[chunk].elements.removeSubrange(half...)
@@ -150,7 +151,7 @@ struct SortedChunks<Element: Ordered>: Sendable {
     /// Inserts the element unless an element with the same key exists.
     mutating func insertIfAbsent(_ element: Element) { if position(of: element.key) == nil { insert(element) } }
 
-    private mutating func insertChunk(with element: Element, at index: Int) {
+    private mutating func insertChunk(with element: Element, atChunkIndex index: Int) {
         var elements = Deque<Element>()
         // Do not preallocate the first chunk, so that small collections stay small. Later chunks will probably fill up.
         if index > 0 { elements.reserveCapacity(capacity) }
@@ -171,13 +172,13 @@ struct SortedChunks<Element: Ordered>: Sendable {
         if left == 0 {
             chunks.remove(at: position.chunk)
         } else if left < capacity / 4 {
-            // Merge sparse chunks, or a few long-lived elements would keep the memory of all removed ones.
-            mergeWithNeighbor(position.chunk)
+            // Merge sparse chunks. Otherwise, a few long-lived elements would keep many nearly empty chunks allocated.
+            mergeChunkWithNeighbor(at: position.chunk)
         }
         return element
     }
 
-    private mutating func mergeWithNeighbor(_ chunk: Int) {
+    private mutating func mergeChunkWithNeighbor(at chunk: Int) {
         for first in [chunk - 1, chunk] where first >= 0 && first + 1 < chunks.count {
             guard chunks[first].elements.count + chunks[first + 1].elements.count <= capacity / 2 else { continue }
             let second = chunks.remove(at: first + 1)

@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// The tasks of a ledger, sorted by ID, which approximates their acceptance order.
 public struct TaskTable: Sequence, Sendable {
-    private var records = SortedChunks<TaskRecord>()  // Bound: the owner's capacity.
+    private var records = SortedChunks<TaskRecord>()  // Bound: one entry per task of the ledger.
 
     public var count: Int { records.count }
     public var isEmpty: Bool { records.isEmpty }
@@ -29,7 +29,8 @@ public struct TaskTable: Sequence, Sendable {
         return records.remove(at: position)
     }
 
-    /// Reads a record in place, because a copy would retain each of its parts. Returns nil if the task does not exist.
+    /// Calls `read` with a task's record and returns the result, or nil if the task does not exist. Avoids copying the
+    /// record, which would retain each of its fields.
     @inline(__always)
     func withRecord<Result>(_ id: TaskID, _ read: (TaskRecord) -> Result) -> Result? {
         guard let position = records.position(of: id) else { return nil }
@@ -37,7 +38,7 @@ public struct TaskTable: Sequence, Sendable {
     }
 
     /// Mutates a record in place, without copying it. Returns nil if the task does not exist.
-    mutating func update<Result>(_ id: TaskID, _ change: (inout TaskRecord) -> Result) -> Result? {
+    mutating func modifyRecord<Result>(of id: TaskID, _ change: (inout TaskRecord) -> Result) -> Result? {
         records.position(of: id).map { change(&records[$0]) }
     }
 
@@ -53,7 +54,7 @@ public struct TaskTable: Sequence, Sendable {
     }
 
     public struct Iterator: IteratorProtocol {
-        fileprivate var records: SortedChunks<TaskRecord>.Iterator  // Bound: the owner's capacity.
+        fileprivate var records: SortedChunks<TaskRecord>.Iterator  // Bound: one entry per task of the ledger.
         public mutating func next() -> TaskRecord? {
             IterationCounter.recordIterations()
             return records.next()

@@ -57,7 +57,7 @@ public struct KeyBinding: Hashable, Sendable {
 
     /// Returns whether this binding takes precedence over an existing binding of the same key.
     fileprivate func replaces(_ old: KeyBinding) -> Bool {
-        // Of two firing markers, the one with the later firing time wins, regardless of node clocks.
+        // If both bindings record a schedule's last firing time, the later firing time wins, regardless of node clocks.
         if let time = lastFiringTime, let before = old.lastFiringTime, time != before { return time > before }
         return expiresAt > old.expiresAt
     }
@@ -72,7 +72,8 @@ public struct KeyBinding: Hashable, Sendable {
 /// key's shard. A binding expires by the clock of the node that decides about the key. Later insertions reclaim the
 /// memory of expired bindings, so replicas need not agree on when that happens.
 public struct KeyBindings: Sendable {
-    /// A binding's expiry time and cell. The entry is stale if the key was bound again with another expiry time.
+    /// An index entry with a binding's expiry time and its cell in the key table. The entry is stale if the key has
+    /// since been bound with another expiry time.
     private struct Expiry: Ordered {
         var key: Instant
         var cellIndex: UInt32
@@ -80,8 +81,8 @@ public struct KeyBindings: Sendable {
 
     private var table = KeyTable()
     private var expiries = SortedChunks<Expiry>()  // Bound: one entry per key binding.
-    /// The approximate memory use in bytes. Excludes internal markers (see `OrphanedCopy`), which clients cannot
-    /// influence.
+    /// The approximate memory use of the bindings in bytes. Excludes the bindings that the cluster stores for its own
+    /// bookkeeping (see `OrphanedCopy`), because clients cannot influence them.
     public private(set) var cost = 0
 
     public var count: Int { table.count }
@@ -104,18 +105,18 @@ public struct KeyBindings: Sendable {
         var bindings: [KeyBinding] = []
         for cellIndex in cellIndices(in: shard, after: name.map(PackedKeyName.init), upTo: budget.remainingCount + 1) {
             let binding = table[cellIndex].binding
-            guard budget.reserve(binding.cost) else { return (bindings, false) }
+            guard budget.tryReserve(bytes: binding.cost) else { return (bindings, false) }
             bindings.append(binding)
         }
         return (bindings, true)
     }
 
-    /// Returns the cells of the first bindings after `name`, sorted by name: at least `limit` if the shard has that
-    /// many.
+    /// Returns the table cells of the shard's first bindings after `name`, sorted by name. The result has at least
+    /// `limit` cells if that many bindings remain. A nil `name` starts at the shard's first binding.
     private func cellIndices(in shard: KeyShard, after name: PackedKeyName?, upTo limit: Int) -> [UInt32] {
         var found: [(name: PackedKeyName, place: UInt32)] = []
         var last: PackedKeyName?
-        table.forEach(in: shard) { cellIndex, cell in
+        table.forEachCell(in: shard) { cellIndex, cell in
             if let name, !(name < cell.name) { return }
             if let last, last < cell.name { return }
             found.append((cell.name, cellIndex))
@@ -132,28 +133,29 @@ public struct KeyBindings: Sendable {
     ///
     /// - Parameter now: The time of the ledger entry, used to prune a few long-expired bindings. Nil skips pruning.
     mutating func bind(_ binding: KeyBinding, at now: Instant?) {
-        if let mark = TaskSpec.firingMarker(for: binding) { bind(mark, at: nil) }
+        if let mark = TaskSpec.lastFiringTimeBinding(for: binding) { bind(mark, at: nil) }
         let cell = KeyTable.Cell(binding)
         let cellIndex: UInt32
         if let known = table.cellIndex(of: cell.name, in: cell.shard) {
             guard binding.replaces(table[known].binding) else { return }
             cellIndex = known
-            table[cellIndex].rebind(cell)
+            table[cellIndex].copyBinding(from: cell)
         } else {
             cellIndex = table.insert(cell)
-            adjustCost(for: cell.name, by: 1)
+            adjustMemoryEstimate(for: cell.name, bindingCountChange: 1)
         }
         expiries.insert(Expiry(key: binding.expiresAt, cellIndex: cellIndex))
         if let now { removeExpired(at: now, upTo: 4) }
     }
 
-    private mutating func adjustCost(for name: PackedKeyName, by change: Int) {
-        if case .key(let key) = name, OrphanedCopy.isMarker(KeyName(key: key)) { return }
-        if case .ordered(let name) = name, OrphanedCopy.isMarker(name) { return }
+    private mutating func adjustMemoryEstimate(for name: PackedKeyName, bindingCountChange change: Int) {
+        if case .key(let key) = name, OrphanedCopy.isMarkerKey(KeyName(key: key)) { return }
+        if case .ordered(let name) = name, OrphanedCopy.isMarkerKey(name) { return }
         cost += change * Self.estimatedBytes(of: name)
     }
 
-    /// Returns the approximate bytes of one binding: its cell, a chain head, its expiry entry and any out-of-line name.
+    /// Returns the approximate memory use of one binding in bytes, including its hash table cell, its expiry index
+    /// entry and the heap storage of its name.
     static func estimatedBytes(of name: PackedKeyName) -> Int { 88 + name.cost }
 
     /// Removes up to `limit` bindings that expired more than `Limits.expiredKeyRetention` ago.
@@ -163,8 +165,8 @@ public struct KeyBindings: Sendable {
             _ = expiries.popFirst()
             remaining -= 1
             guard table.hasBinding(inCell: first.cellIndex, expiringAt: first.key) else { continue }
-            adjustCost(for: table[first.cellIndex].name, by: -1)
-            table.remove(first.cellIndex)
+            adjustMemoryEstimate(for: table[first.cellIndex].name, bindingCountChange: -1)
+            table.removeCell(at: first.cellIndex)
         }
     }
 }

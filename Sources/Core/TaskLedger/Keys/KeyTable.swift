@@ -16,10 +16,10 @@ enum PackedKeyName: Hashable, Comparable, Sendable {
             self = .ordered(name)
             return
         }
-        self = Self.packedUUID(name.key) ?? .key(name.key)
+        self = Self.packedUUID(parsing: name.key) ?? .key(name.key)
     }
 
-    private static func packedUUID(_ text: String) -> PackedKeyName? {
+    private static func packedUUID(parsing text: String) -> PackedKeyName? {
         guard text.utf8.count == 36, let id = TaskID(text) else { return nil }
         let isUppercase = text.utf8.contains { $0 >= UInt8(ascii: "A") && $0 <= UInt8(ascii: "F") }
         guard isUppercase else { return .uuid(high: id.high, low: id.low) }
@@ -84,7 +84,8 @@ enum PackedKeyName: Hashable, Comparable, Sendable {
         case (.uuid(let high, let low), .uuid(let otherHigh, let otherLow)),
             (.uppercaseUUID(let high, let low), .uppercaseUUID(let otherHigh, let otherLow)):
             (high, low) < (otherHigh, otherLow)
-        // Use the fast `String` comparison unless the strings are canonically equivalent.
+        // Use the fast `String` comparison. Compare bytes only if `String` treats the keys as equal, because
+        // Unicode-equivalent strings may have different bytes.
         case (.key(let key), .key(let other)):
             key == other ? key.utf8.lexicographicallyPrecedes(other.utf8) : key < other
         case (.ordered(let name), .ordered(let other)): name < other
@@ -131,7 +132,7 @@ struct KeyTable: Sendable {
         var binding: KeyBinding { KeyBinding(name: name.name, body: body, task: task, expiresAt: expiresAt) }
 
         /// Replaces the body digest, task and expiry time with those of `other`.
-        mutating func rebind(_ other: Cell) {
+        mutating func copyBinding(from other: Cell) {
             body = other.body
             task = other.task
             expiresAt = other.expiresAt
@@ -166,7 +167,8 @@ struct KeyTable: Sendable {
     private var shards = Array(repeating: Shard(), count: Limits.keyShards)
     private(set) var count = 0
 
-    /// Returns whether the cell holds a binding that expires at `time`. The cell may have been reused or freed.
+    /// Returns whether the cell holds a binding that expires at `time`. Safe to call for a cell that has since been
+    /// freed or reused.
     func hasBinding(inCell cellIndex: UInt32, expiringAt time: Instant) -> Bool {
         let (block, offset) = (Int(cellIndex) / Self.blockCells, Int(cellIndex) % Self.blockCells)
         return offset < blocks[block].cells.count && blocks[block].cells[offset].expiresAt == time
@@ -189,7 +191,7 @@ struct KeyTable: Sendable {
     }
 
     /// Calls `body` for each binding of a shard, in no particular order.
-    func forEach(in shard: KeyShard, _ body: (UInt32, borrowing Cell) -> Void) {
+    func forEachCell(in shard: KeyShard, _ body: (UInt32, borrowing Cell) -> Void) {
         for first in shards[Int(shard.rawValue)].chains {
             var cellIndex = first
             while cellIndex != Self.endOfChain {
@@ -204,22 +206,23 @@ struct KeyTable: Sendable {
     /// - Returns: The cell's index, which stays valid until the binding is removed.
     mutating func insert(_ cell: Cell) -> UInt32 {
         let shard = Int(cell.shard.rawValue)
-        let cellIndex = allocateCell(cell)
+        let cellIndex = allocateCell(storing: cell)
         count += 1
         shards[shard].count += 1
-        if shards[shard].count > shards[shard].chains.count { splitChain(shard) }
-        linkCell(cellIndex, in: shard)
+        if shards[shard].count > shards[shard].chains.count { splitChain(inShard: shard) }
+        linkCell(cellIndex, intoChainOfShard: shard)
         return cellIndex
     }
 
-    private mutating func linkCell(_ cellIndex: UInt32, in shard: Int) {
+    private mutating func linkCell(_ cellIndex: UInt32, intoChainOfShard shard: Int) {
         let chain = shards[shard].chainIndex(forHash: self[cellIndex].name.hashValue)
         self[cellIndex].next = shards[shard].chains[chain]
         shards[shard].chains[chain] = cellIndex
     }
 
-    /// Adds a chain to a shard, and rehashes the one existing chain whose cells may belong to it.
-    private mutating func splitChain(_ shard: Int) {
+    /// Adds a hash chain to a shard, and redistributes the cells of one existing chain between the two (linear
+    /// hashing).
+    private mutating func splitChain(inShard shard: Int) {
         let added = shards[shard].chains.count
         shards[shard].chains.append(Self.endOfChain)
         guard added > 0 else { return }
@@ -228,12 +231,12 @@ struct KeyTable: Sendable {
         shards[shard].chains[source] = Self.endOfChain
         while cellIndex != Self.endOfChain {
             let next = self[cellIndex].next
-            linkCell(cellIndex, in: shard)
+            linkCell(cellIndex, intoChainOfShard: shard)
             cellIndex = next
         }
     }
 
-    mutating func remove(_ cellIndex: UInt32) {
+    mutating func removeCell(at cellIndex: UInt32) {
         let shard = Int(self[cellIndex].shard.rawValue)
         let chain = shards[shard].chainIndex(forHash: self[cellIndex].name.hashValue)
         let next = self[cellIndex].next
@@ -247,12 +250,12 @@ struct KeyTable: Sendable {
         count -= 1
         shards[shard].count -= 1
         if shards[shard].count == 0 { shards[shard].chains = [] }
-        freeCell(cellIndex)
+        freeCell(at: cellIndex)
     }
 
     // MARK: Cell allocation
 
-    private mutating func allocateCell(_ cell: Cell) -> UInt32 {
+    private mutating func allocateCell(storing cell: Cell) -> UInt32 {
         if blocksWithSpace.isEmpty {
             blocksWithSpace.append(blocks.count)
             blocks.append(Block())
@@ -273,7 +276,7 @@ struct KeyTable: Sendable {
         return UInt32(index * Self.blockCells + offset)
     }
 
-    private mutating func freeCell(_ cellIndex: UInt32) {
+    private mutating func freeCell(at cellIndex: UInt32) {
         let index = Int(cellIndex) / Self.blockCells
         if blocks[index].isFull { blocksWithSpace.append(index) }
         blocks[index].used -= 1

@@ -1,11 +1,13 @@
 import ApusPrimitives
 
-/// The key shards for which one ledger is the home in the current view, and the handover of those that are moving.
+/// The key shards that the current view assigns to one ledger, and the progress of handing some of them over to other
+/// ledgers.
 struct LedgerShards: Sendable {
     private let shards: Set<KeyShard>
     /// The shards that the view moves to other ledgers.
     private let moves: [ShardMove]
-    /// Nil until shards are frozen. Each view replaces this whole value, which cancels a handover in progress.
+    /// The handover of shards to other ledgers, or nil if none has started. Installing a view creates a new
+    /// `LedgerShards`, which cancels the handover.
     private var handover: ShardHandover?
 
     init(_ role: LedgerRole) {
@@ -20,11 +22,11 @@ struct LedgerShards: Sendable {
     func contains(_ shard: KeyShard) -> Bool { shards.contains(shard) }
     func isFrozen(_ shard: KeyShard) -> Bool { handover?.isFrozen(shard) ?? false }
 
-    /// Returns whether the ledger is the shard's home and has not frozen it.
+    /// Returns whether the shard belongs to this ledger and is not frozen for a handover to another ledger.
     func acceptsKeys(of shard: KeyShard) -> Bool { contains(shard) && !isFrozen(shard) }
 
-    /// Starts a handover if the view requires one, or performs its next step.
-    mutating func advanceHandover(_ primary: inout LedgerPrimary<CommitAction>, into effects: inout [OwnerEffect]) {
+    /// Starts handing shards over to other ledgers if the view requires that, or continues the handover in progress.
+    mutating func advanceHandover(primary: inout LedgerPrimary<CommitAction>, into effects: inout [OwnerEffect]) {
         guard hasMoves else { return }
         switch handover?.stage {
         case nil:
@@ -34,7 +36,7 @@ struct LedgerShards: Sendable {
             primary.whenCommitted(.shardsFrozen(view: primary.viewNumber))
         case .freezing, .shipping(isInFlight: true): break
         case .shipping(isInFlight: false):
-            if let shipment = handover?.nextShipment(of: primary.state.keys, from: primary.id) {
+            if let shipment = handover?.takeNextShipment(of: primary.state.keys, from: primary.id) {
                 effects.append(.ship(shipment))
             }
         case .shipped:
@@ -43,14 +45,15 @@ struct LedgerShards: Sendable {
         }
     }
 
-    /// Starts shipping, unless a later view has cancelled the handover that froze its shards in `view`.
-    mutating func startShipping(_ keys: KeyBindings, view: UInt64) {
-        if handover?.view == view { handover?.startShipping(keys) }
+    /// Starts sending the keys of the shards that were frozen in view `viewNumber`. Does nothing if a later view has
+    /// cancelled that handover.
+    mutating func startSendingKeys(_ keys: KeyBindings, viewNumber: UInt64) {
+        if handover?.view == viewNumber { handover?.startSendingKeys(keys) }
     }
 
-    /// Ends the shipment in flight, and returns whether the handover has made progress. Ignores a shipment from another
-    /// view.
-    mutating func endShipment(isBound: Bool, keys: KeyBindings, view: UInt64) -> Bool {
-        handover?.view == view && handover?.endShipment(isBound: isBound, keys: keys) == true
+    /// Records the result of sending a batch of keys, and returns whether the batch was stored so that the handover can
+    /// continue. Ignores a batch that was sent in another view.
+    mutating func finishShipmentIfDelivered(wasStored: Bool, keys: KeyBindings, viewNumber: UInt64) -> Bool {
+        handover?.view == viewNumber && handover?.finishShipmentIfDelivered(wasStored: wasStored, keys: keys) == true
     }
 }

@@ -12,60 +12,64 @@ import DequeModule
 /// ordinals as the primary, although it does not know yet which tasks precede them.
 ///
 /// An incomplete replica may lack a task and treat the next one as first. No decision is made from such a replica, and
-/// a new primary corrects the head of each lane (`LedgerState.repairLaneOrder`).
+/// a new primary corrects the head of each lane (`LedgerState.repairOrderingKeyBlocking`).
 struct OrderingLanes: Sendable {
     private struct Entry: Sendable {
         var ordinal: UInt64
         var id: TaskID
     }
 
-    /// The lanes, partitioned by key shard. There may be as many keys as tasks, and one large dictionary would be slow
-    /// to resize.
-    private var shards: [[ExactText: Deque<Entry>]] = Array(repeating: [:], count: Limits.keyShards)  // Bound: one per task.
+    /// The unfinished tasks of each ordering key, in order, partitioned by key shard. There may be as many keys as
+    /// tasks, and one large dictionary would be slow to resize.
+    private var shards: [[ExactText: Deque<Entry>]] = Array(repeating: [:], count: Limits.keyShards)  // Bound: one entry per task.
     private var nextOrdinal: UInt64 = 1
 
-    /// Advances the next ordinal to the range of a ledger entry. Call this before applying the entry.
+    /// Advances the counter that numbers tasks within an ordering key to the range reserved for a ledger entry. Call
+    /// this before applying the entry.
     ///
-    /// Earlier releases assigned ordinals from a counter. Those ordinals are lower than the ordinals of any later
-    /// entry.
-    mutating func advanceOrdinals(to sequence: UInt64) {
+    /// Earlier releases numbered tasks with a plain counter. Those numbers (ordinals) are lower than the numbers of any
+    /// later entry.
+    mutating func advanceOrdinals(toEntrySequence sequence: UInt64) {
         nextOrdinal = max(nextOrdinal, min(sequence, Limits.maxOrdinalSequence) * Limits.ordinalsPerEntry)
     }
 
-    private func lane(of key: String) -> Deque<Entry>? {
+    private func lane(forOrderingKey key: String) -> Deque<Entry>? {
         shards[Int(KeyShard(of: key, in: .ordering).rawValue)][ExactText(key)]
     }
 
-    func isFirstTask(_ id: TaskID, forKey key: String) -> Bool { lane(of: key)?.first?.id == id }
+    func isFirstTask(_ id: TaskID, forOrderingKey key: String) -> Bool { lane(forOrderingKey: key)?.first?.id == id }
 
-    func firstTask(forKey key: String) -> TaskID? { lane(of: key)?.first?.id }
+    func firstTask(forOrderingKey key: String) -> TaskID? { lane(forOrderingKey: key)?.first?.id }
 
-    /// Visits each key of a shard that has several tasks, in no particular order, with its first few tasks and its length.
+    /// Calls `visit` for each ordering key of a shard that has more than one unfinished task, in no particular order.
+    /// `visit` receives the key, its first few tasks and its task count.
     ///
-    /// - Returns: the number of keys in the shard.
-    func forEachContendedLane(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
+    /// - Returns: The total number of ordering keys in the shard.
+    func forEachKeyWithWaitingTasks(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
         for (key, lane) in shards[shard] where lane.count > 1 {
             visit(key.text, lane.prefix(Limits.examinedTasksPerLane).map(\.id), lane.count)
         }
         return shards[shard].count
     }
 
-    func lastTask(forKey key: String) -> TaskID? { lane(of: key)?.last?.id }
+    func lastTask(forOrderingKey key: String) -> TaskID? { lane(forOrderingKey: key)?.last?.id }
 
-    /// Returns the number of tasks ahead of this task in its lane.
-    func taskCount(aheadOf id: TaskID, forKey key: String) -> Int { lane(of: key)?.firstIndex { $0.id == id } ?? 0 }
+    /// Returns the number of unfinished tasks with the ordering key that come before the task `id`.
+    func taskCount(aheadOf id: TaskID, forOrderingKey key: String) -> Int {
+        lane(forOrderingKey: key)?.firstIndex { $0.id == id } ?? 0
+    }
 
-    /// Returns all tasks of a key's lane, in order.
-    func tasks(of key: String) -> [TaskID] { lane(of: key)?.map(\.id) ?? [] }
+    /// Returns the unfinished tasks with an ordering key, in the order in which they will run.
+    func tasks(forOrderingKey key: String) -> [TaskID] { lane(forOrderingKey: key)?.map(\.id) ?? [] }
 
-    /// Appends a task to a key's lane, and returns its ordinal.
-    mutating func append(_ id: TaskID, to key: String) -> UInt64 {
-        insert(id, key, ordinal: nextOrdinal)
+    /// Adds a task after all other tasks with the ordering key, and returns the ordinal that records its position.
+    mutating func appendReturningOrdinal(_ id: TaskID, orderingKey key: String) -> UInt64 {
+        insert(id, orderingKey: key, ordinal: nextOrdinal)
         return nextOrdinal - 1
     }
 
-    /// Inserts a task into a key's lane at the position given by its ordinal.
-    mutating func insert(_ id: TaskID, _ key: String, ordinal: UInt64) {
+    /// Inserts a task among the tasks with the same ordering key, sorted by ordinal.
+    mutating func insert(_ id: TaskID, orderingKey key: String, ordinal: UInt64) {
         nextOrdinal = max(nextOrdinal, ordinal + 1)
         let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
         let entry = Entry(ordinal: ordinal, id: id)
@@ -77,8 +81,9 @@ struct OrderingLanes: Sendable {
         lane.insert(entry, at: position)
     }
 
-    /// Removes a task from its lane, and returns the new first task if the removed task was first.
-    mutating func remove(_ id: TaskID, from key: String) -> TaskID? {
+    /// Removes a task from the tasks of an ordering key. If the removed task was first, returns the new first task.
+    /// Otherwise, or if no task remains, returns nil.
+    mutating func removeReturningNewFirstTask(_ id: TaskID, orderingKey key: String) -> TaskID? {
         let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
         guard var lane = shards[shard].removeValue(forKey: ExactText(key)) else { return nil }
         let position = lane.firstIndex { $0.id == id }
@@ -89,8 +94,10 @@ struct OrderingLanes: Sendable {
 }
 
 extension Limits {
-    /// The ordinals reserved for each ledger entry. This exceeds the number of tasks in one entry, even for a batch.
+    /// The number of ordinals (positions within an ordering key) reserved for each ledger entry. No entry contains this
+    /// many tasks.
     fileprivate static let ordinalsPerEntry: UInt64 = 1 << 20
-    /// Keeps ordinals below 2^62, the largest value that nodes accept from each other.
+    /// The highest entry sequence number used to compute ordinals. The cap keeps ordinals below 2^62, the largest value
+    /// that nodes accept from each other.
     fileprivate static let maxOrdinalSequence: UInt64 = 1 << 41
 }

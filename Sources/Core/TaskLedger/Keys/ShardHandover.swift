@@ -3,7 +3,7 @@ public import ApusPrimitives
 /// A batch of idempotency keys that is sent to the ledger that will own their shards.
 public struct KeyShipment: Hashable, Sendable {
     public var from: LedgerID
-    /// The view in which the shards were frozen.
+    /// The number of the view in which the sending ledger stopped accepting keys for these shards.
     public var view: UInt64
     public var to: LedgerID
     public var bindings: [KeyBinding]
@@ -37,9 +37,9 @@ public struct KeyShipment: Hashable, Sendable {
 /// view. If the old ledger fails over meanwhile, its term changes, which invalidates the notification.
 struct ShardHandover: Sendable {
     enum Stage: Sendable {
-        /// Entries from before the freeze are not committed yet.
+        /// The shards accept no new keys, and the handover waits until all earlier ledger entries are committed.
         case freezing
-        /// Keys remain to be sent, or a shipment is in flight.
+        /// Keys remain to be sent to the new ledgers. `isInFlight` is true while a batch awaits its response.
         case shipping(isInFlight: Bool)
         /// All keys are bound in their new ledgers.
         case shipped
@@ -52,7 +52,7 @@ struct ShardHandover: Sendable {
     /// `lastShippedKey`.
     private var remainingMoves: ArraySlice<ShardMove> = []
     private var lastShippedKey: KeyName?
-    /// The position from which to continue once the shipment in flight is confirmed.
+    /// The shards and key from which sending continues once the batch in flight is confirmed.
     private var nextCursor: (moves: ArraySlice<ShardMove>, key: KeyName?) = ([], nil)
 
     init(view: UInt64, moves: [ShardMove]) {
@@ -62,16 +62,18 @@ struct ShardHandover: Sendable {
 
     func isFrozen(_ shard: KeyShard) -> Bool { moves.contains { $0.shard == shard } }
 
-    /// Starts the shipping stage once all entries from before the freeze are committed.
-    mutating func startShipping(_ keys: KeyBindings) {
+    /// Starts sending keys to the new ledgers. Call this once all entries written before the shards were frozen are
+    /// committed.
+    mutating func startSendingKeys(_ keys: KeyBindings) {
         guard case .freezing = stage else { return }
         remainingMoves = moves.sorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
-        skipEmptyShards(keys)
+        skipEmptyShards(in: keys)
         stage = remainingMoves.isEmpty ? .shipped : .shipping(isInFlight: false)
     }
 
-    /// Returns as many keys as fit in one message to the next destination ledger, and marks them as in flight.
-    mutating func nextShipment(of keys: KeyBindings, from ledger: LedgerID) -> KeyShipment? {
+    /// Returns as many keys as fit in one message to the next destination ledger, and marks them as in flight. Returns
+    /// nil if no shards remain.
+    mutating func takeNextShipment(of keys: KeyBindings, from ledger: LedgerID) -> KeyShipment? {
         guard let to = remainingMoves.first?.to else { return nil }
         var bindings: [KeyBinding] = []
         var budget = Bound.shipment.budget
@@ -90,19 +92,20 @@ struct ShardHandover: Sendable {
         return KeyShipment(from: ledger, view: view, to: to, bindings: bindings)
     }
 
-    /// Ends the shipment in flight, and returns whether the handover has made progress.
-    mutating func endShipment(isBound: Bool, keys: KeyBindings) -> Bool {
+    /// Records the result of sending a batch of keys. Returns true if the destination stored the batch, so that the
+    /// handover can continue.
+    mutating func finishShipmentIfDelivered(wasStored: Bool, keys: KeyBindings) -> Bool {
         guard case .shipping(isInFlight: true) = stage else { return false }
-        if isBound {
+        if wasStored {
             (remainingMoves, lastShippedKey) = nextCursor
-            skipEmptyShards(keys)
+            skipEmptyShards(in: keys)
         }
         stage = remainingMoves.isEmpty ? .shipped : .shipping(isInFlight: false)
-        return isBound
+        return wasStored
     }
 
     /// Skips leading shards that have no keys to ship.
-    private mutating func skipEmptyShards(_ keys: KeyBindings) {
+    private mutating func skipEmptyShards(in keys: KeyBindings) {
         while let move = remainingMoves.first, lastShippedKey == nil, keys.isShardEmpty(move.shard) {
             remainingMoves.removeFirst()
         }
@@ -110,6 +113,6 @@ struct ShardHandover: Sendable {
 }
 
 extension Bound {
-    /// The limit on the keys of one shipment, which become one ledger entry at the destination.
+    /// The size limit of one batch of keys in a shard handover. The destination stores each batch as one ledger entry.
     static let shipment = Bound(bytes: 128 << 10)
 }

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 import DequeModule
 
-/// An action that `LeaseHolder` requires its driver to perform.
+/// An action that the caller of `LeaseHolder` must perform.
 public enum LeaseEffect: Hashable, Sendable {
     /// Call the task's handler now.
     case run(Assignment)
@@ -35,8 +35,8 @@ public struct LeaseHolder: Sendable {
     }
 
     public let slots: Int
-    /// Whether the node lacks a permit and therefore starts no attempt (rule R3). Held assignments stay or are
-    /// released.
+    /// Whether the node has lost its permit to start tasks, and therefore starts no attempt (rule R3). Assignments that
+    /// wait for a slot stay queued until they are released or the permit returns.
     public private(set) var isFenced = false
     /// The attempt in each slot, or nil if the slot is free.
     public private(set) var running: [RunningAttempt?]
@@ -44,7 +44,7 @@ public struct LeaseHolder: Sendable {
     private var finished: [AttemptID: AttemptReport] = [:]  // Bound: one entry per unsettled outcome.
     /// Reports that `takeNewReports` has not returned yet, in the order in which the attempts ended.
     private var newReports: [AttemptReport] = []
-    private var rejectedTokens: [TaskID: FencingToken] = [:]  // Bound: `Limits.rejectedTokens`.
+    private var rejectedTokens: [TaskID: FencingToken] = [:]  // Bound: at most `Limits.rejectedTokens` entries.
     private var rejectionOrder: Deque<TaskID> = []
 
     public init(slots: Int) {
@@ -57,7 +57,7 @@ public struct LeaseHolder: Sendable {
     public var heldCount: Int { held.count }
     /// The types of the tasks that wait for a slot.
     public var heldTypes: some Collection<String> { held.lazy.map(\.spec.type) }
-    /// The number of slots that neither run a task nor are needed for a held assignment.
+    /// The number of idle slots that no queued assignment is waiting for. Zero while a task runs in isolation.
     public var freeSlots: Int { isRunningIsolated ? 0 : max(0, slots - runningCount - held.count) }
     private var isRunningIsolated: Bool { running.indices.contains { running[$0]?.assignment.isIsolated == true } }
 
@@ -72,8 +72,9 @@ public struct LeaseHolder: Sendable {
         return newReports
     }
 
-    private mutating func recordOutcome(_ attempt: AttemptID, _ outcome: AttemptOutcome, _ effects: inout [LeaseEffect])
-    {
+    private mutating func recordOutcome(
+        of attempt: AttemptID, outcome: AttemptOutcome, into effects: inout [LeaseEffect]
+    ) {
         let report = AttemptReport(attempt: attempt, outcome: outcome)
         finished[attempt] = report
         newReports.append(report)
@@ -82,29 +83,33 @@ public struct LeaseHolder: Sendable {
 
     public var isIdle: Bool { runningCount == 0 && held.isEmpty && finished.isEmpty }
 
-    /// Adds assignments and starts as many as there are free slots. Ignores duplicates and rejected tokens.
+    /// Queues assignments, and starts as many as there are free slots. Ignores assignments that this node already has,
+    /// or whose fencing tokens it has rejected.
     public mutating func receive(_ assignments: [Assignment], timestamp: Timestamp, into effects: inout [LeaseEffect]) {
-        for assignment in assignments where !holds(assignment.attempt) && !isRejected(assignment.attempt) {
+        for assignment in assignments where !isHolding(assignment.attempt) && !isRejected(assignment.attempt) {
             held.append(assignment)
         }
-        fillFreeSlots(timestamp, &effects)
+        fillFreeSlots(timestamp: timestamp, into: &effects)
     }
 
     private func isRejected(_ attempt: AttemptID) -> Bool {
         rejectedTokens[attempt.id].map { attempt.token <= $0 } ?? false
     }
 
-    public func holds(_ attempt: AttemptID) -> Bool {
+    public func isHolding(_ attempt: AttemptID) -> Bool {
         running.contains { $0?.assignment.attempt == attempt } || held.contains { $0.attempt == attempt }
             || finished[attempt] != nil
     }
 
-    /// Returns which of the attempts this node holds, and rejects the tokens of the missing attempts from now on.
-    public mutating func verifyHeldAttempts(_ attempts: [AttemptID]) -> (held: [AttemptID], missing: [AttemptID]) {
+    /// Splits the attempts into those that this node holds and those that it lacks. Rejects the tokens of the missing
+    /// attempts from now on, so that a delayed grant cannot start them.
+    public mutating func confirmHeldAndRejectMissing(_ attempts: [AttemptID]) -> (
+        held: [AttemptID], missing: [AttemptID]
+    ) {
         var present: [AttemptID] = []
         var missing: [AttemptID] = []
         for attempt in attempts {
-            if holds(attempt) {
+            if isHolding(attempt) {
                 present.append(attempt)
             } else {
                 rejectToken(of: attempt)
@@ -122,7 +127,7 @@ public struct LeaseHolder: Sendable {
         }
     }
 
-    private mutating func fillFreeSlots(_ timestamp: Timestamp, _ effects: inout [LeaseEffect]) {
+    private mutating func fillFreeSlots(timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         guard !isFenced else { return }
         while let next = held.first, !isRunningIsolated, let slot = running.firstIndex(where: { $0 == nil }) {
             if next.isIsolated, runningCount > 0 { return }
@@ -133,26 +138,26 @@ public struct LeaseHolder: Sendable {
     }
 
     /// Frees the slot and records the outcome after a handler returned, threw, was cancelled or timed out.
-    public mutating func handleAttemptEnd(
-        _ attempt: AttemptID, _ outcome: AttemptOutcome, timestamp: Timestamp, into effects: inout [LeaseEffect]
+    public mutating func finishAttempt(
+        _ attempt: AttemptID, outcome: AttemptOutcome, timestamp: Timestamp, into effects: inout [LeaseEffect]
     ) {
         guard let slot = running.firstIndex(where: { $0?.assignment.attempt == attempt }) else { return }
         let isReported = running[slot]?.isAbandoned == true
         running[slot] = nil
-        if !isReported { recordOutcome(attempt, outcome, &effects) }
-        fillFreeSlots(timestamp, &effects)
+        if !isReported { recordOutcome(of: attempt, outcome: outcome, into: &effects) }
+        fillFreeSlots(timestamp: timestamp, into: &effects)
     }
 
     /// Reports the outcome of a handler that does not react to a stop request. The slot stays occupied until the
     /// handler returns.
     public mutating func abandonAttempt(
-        _ attempt: AttemptID, _ outcome: AttemptOutcome, into effects: inout [LeaseEffect]
+        _ attempt: AttemptID, reporting outcome: AttemptOutcome, into effects: inout [LeaseEffect]
     ) {
         guard let slot = running.firstIndex(where: { $0?.assignment.attempt == attempt }),
             running[slot]?.isAbandoned == false
         else { return }
         running[slot]?.isAbandoned = true
-        recordOutcome(attempt, outcome, &effects)
+        recordOutcome(of: attempt, outcome: outcome, into: &effects)
     }
 
     /// Stops an attempt at the owner's request: drops a held assignment, or signals a running handler.
@@ -162,44 +167,45 @@ public struct LeaseHolder: Sendable {
     public mutating func stopAttempt(_ attempt: AttemptID, timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         if let index = held.firstIndex(where: { $0.attempt == attempt }) {
             held.remove(at: index)
-            recordOutcome(attempt, .stopped, &effects)
-            fillFreeSlots(timestamp, &effects)
+            recordOutcome(of: attempt, outcome: .stopped, into: &effects)
+            fillFreeSlots(timestamp: timestamp, into: &effects)
         } else if let slot = running.firstIndex(where: { $0?.assignment.attempt == attempt }) {
             running[slot]?.isStopped = true
             effects.append(.stop(attempt))
-        } else if !holds(attempt) {
+        } else if !isHolding(attempt) {
             rejectToken(of: attempt)
-            recordOutcome(attempt, .stopped, &effects)
+            recordOutcome(of: attempt, outcome: .stopped, into: &effects)
         }
     }
 
-    /// Removes the reports that the owner has committed or will never need.
+    /// Removes the reports of these attempts, after their owner has confirmed that it no longer needs them.
     public mutating func removeSettledReports(_ attempts: [AttemptID]) {
         for attempt in attempts { finished[attempt] = nil }
     }
 
-    /// Records that the node has lost or regained its permit, and starts held assignments if it may.
+    /// Records that the node has lost (`isFenced` is true) or regained its permit to start tasks. After regaining the
+    /// permit, starts the queued assignments.
     public mutating func setFenced(_ isFenced: Bool, timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         self.isFenced = isFenced
-        fillFreeSlots(timestamp, &effects)
+        fillFreeSlots(timestamp: timestamp, into: &effects)
     }
 
-    /// Returns the held assignments that match `shouldRelease` to their owners. The default releases all of them, as a
-    /// draining or fenced node must.
+    /// Gives back to their owners the queued assignments that match `shouldRelease`. The default gives back all of
+    /// them, as required when the node is draining or has lost its permit.
     public mutating func releaseHeldAssignments(
         into effects: inout [LeaseEffect], where shouldRelease: (Assignment) -> Bool = { _ in true }
     ) {
         for assignment in held where shouldRelease(assignment) {
-            recordOutcome(assignment.attempt, .released, &effects)
+            recordOutcome(of: assignment.attempt, outcome: .released, into: &effects)
         }
         held.removeAll(where: shouldRelease)
     }
 
-    /// Returns incoming assignments to their owners without holding them, and rejects their tokens from now on.
+    /// Gives incoming assignments back to their owners without running them, and rejects their tokens from now on.
     public mutating func decline(_ assignments: [Assignment], into effects: inout [LeaseEffect]) {
-        for assignment in assignments where !holds(assignment.attempt) {
+        for assignment in assignments where !isHolding(assignment.attempt) {
             rejectToken(of: assignment.attempt)
-            recordOutcome(assignment.attempt, .released, &effects)
+            recordOutcome(of: assignment.attempt, outcome: .released, into: &effects)
         }
     }
 }

@@ -43,14 +43,15 @@ public struct Offers: Hashable, Sendable {
 /// | does not respond in time | is not waited for, and its earlier offers are discarded |
 /// | has responded without an offer list | runs a release without offers, and gets lease requests last |
 public struct OfferBook: Sendable {
-    /// The tasks to request from one owner.
+    /// The tasks that a node will request from one owner on behalf of a worker.
     public struct Selection: Hashable, Sendable {
         public var owner: NodeName
         public var preferredTasks: [TaskID]
         public var wanted: Int
-        /// The sort key of the best remaining offer. The owner must not substitute a task that sorts after this key.
+        /// The sort key of the best advertised task that was not selected, or nil if there is none. If a selected task
+        /// is unavailable, the owner must not substitute a task that sorts after this key.
         public var sortKeyLimit: Instant?
-        /// The number of new offers that the owner should include in its response.
+        /// The number of further ready tasks that the owner should advertise in its response.
         public var offerLimit: Int
 
         public init(
@@ -68,9 +69,10 @@ public struct OfferBook: Sendable {
     private struct Owner: Sendable {
         /// A synthetic ledger ID that represents the owner in the ready queue.
         let number: LedgerID
-        var items: [TaskID: ReadyQueue.Item] = [:]  // Bound: `Limits.offers`.
+        var items: [TaskID: ReadyQueue.Item] = [:]  // Bound: at most `Limits.offers.upperBound` entries.
         var isTruncated = false
-        /// Selected tasks whose lease request is in flight. A concurrent poll response may still list them.
+        /// The owner's tasks for which a lease request is in flight. They are ignored if a concurrent poll response
+        /// still lists them.
         var requestedTasks: Set<TaskID> = []  // Bound: one entry per worker lease.
         var updatedAt: Instant?
         var polledAt: Instant?
@@ -82,38 +84,40 @@ public struct OfferBook: Sendable {
 
     private var ready = ReadyQueue()
     private var owners: [NodeName: Owner] = [:]  // Bound: one entry per member.
-    private var names: [LedgerID: NodeName] = [:]  // Bound: the size of `owners`.
+    private var names: [LedgerID: NodeName] = [:]  // Bound: one entry per owner.
     private var lastOwnerNumber: UInt32 = 0
     /// The rank of each owner, which breaks ties between tasks of equal age.
-    private var ranks: [NodeName: Int64] = [:]  // Bound: the size of `owners`.
+    private var ranks: [NodeName: Int64] = [:]  // Bound: one entry per owner.
     private var shares: [String: UInt16] = [:]  // Bound: one entry per configured queue.
-    /// The number of offers to request from each owner.
+    /// The number of ready tasks (offers) that each owner is requested to advertise.
     private var offersPerOwner = Limits.offers.lowerBound
     private let me: NodeName
 
     public init(at me: NodeName) { self.me = me }
 
-    /// The age at which offers are refreshed. It grows with the number of owners, so that the total polling rate stays
-    /// bounded.
+    /// The age at which an owner's list of advertised tasks is requested again. The interval grows with the number of
+    /// owners, so that the total polling rate stays bounded.
     private var refreshInterval: Duration { max(Limits.offerAge, Limits.offerPollSpacing * owners.count) }
 
     // MARK: Owners
 
-    /// Sets the current owners and queue weights.
+    /// Sets the nodes that currently own tasks, and the queue weights.
     ///
-    /// - Parameter shares: The weights of the queues whose weight is not 1.
-    public mutating func setOwners(_ new: Set<NodeName>, shares newShares: [String: UInt16]) {
-        for queue in Set(shares.keys).union(newShares.keys).sorted() { ready.setShare(newShares[queue], of: queue) }
-        shares = newShares
-        guard new != Set(owners.keys) else { return }
-        for name in owners.keys.sorted() where !new.contains(name) { removeOwner(name) }
-        for name in new.sorted() where owners[name] == nil {
+    /// - Parameter queueWeights: The weights of the queues whose weight is not 1.
+    public mutating func setOwners(_ ownerNames: Set<NodeName>, queueWeights: [String: UInt16]) {
+        for queue in Set(shares.keys).union(queueWeights.keys).sorted() {
+            ready.setSchedulingWeight(queueWeights[queue], ofQueue: queue)
+        }
+        shares = queueWeights
+        guard ownerNames != Set(owners.keys) else { return }
+        for name in owners.keys.sorted() where !ownerNames.contains(name) { removeOwner(name) }
+        for name in ownerNames.sorted() where owners[name] == nil {
             lastOwnerNumber += 1
             owners[name] = Owner(number: LedgerID(lastOwnerNumber))
             names[LedgerID(lastOwnerNumber)] = name
         }
         // Each node ranks itself first and the others in rotated order, so that nodes prefer different owners.
-        let all = new.sorted()
+        let all = ownerNames.sorted()
         let start = all.firstIndex { $0 >= me } ?? 0
         for (rank, name) in (all[start...] + all[..<start]).enumerated() { ranks[name] = Int64(rank) }
     }
@@ -126,9 +130,10 @@ public struct OfferBook: Sendable {
     }
 
     /// Records an owner's notification that it has new ready tasks.
-    public mutating func handleNewTasksNotice(from name: NodeName) { owners[name]?.hasNewTasks = true }
+    public mutating func markOwnerHasNewTasks(_ name: NodeName) { owners[name]?.hasNewTasks = true }
 
-    /// The owner that has announced new tasks, if no other owner may have any.
+    /// The only owner that has announced new tasks, provided that no other owner is known or expected to have ready
+    /// tasks. Nil otherwise.
     private var soleNotifyingOwner: NodeName? {
         guard ready.count == 0 else { return nil }
         let notifyingOwners = owners.filter { $0.value.hasNewTasks || $0.value.needsRefill }
@@ -136,15 +141,16 @@ public struct OfferBook: Sendable {
             ? notifyingOwners.first?.key : nil
     }
 
-    /// Returns the owners to poll now, the number of offers to request, and the owners whose response is worth waiting
-    /// for, including earlier polls.
+    /// Marks the owners whose advertised tasks (offers) need a refresh as being polled.
     ///
     /// - Parameters:
-    ///   - expectsNotices: Whether workers have been waiting on this node, so that an owner without tasks would have
-    ///     announced new ones.
-    ///   - timeout: Returns how long to wait for an owner's response.
-    public mutating func ownersToPoll(
-        for wanted: Int, at now: Instant, expectsNotices: Bool, timeout: (NodeName) -> Duration
+    ///   - expectsNewTaskNotices: Whether workers were already waiting here, so that idle owners announce new tasks.
+    ///   - responseTimeout: Returns how long to wait for an owner's response.
+    /// - Returns: The owners to poll now, the number of offers to request from each, and the owners whose response the
+    ///   caller should wait for, including owners polled earlier.
+    public mutating func startPollingOwners(
+        wantedTaskCount wanted: Int, at now: Instant, expectsNewTaskNotices: Bool,
+        responseTimeout: (NodeName) -> Duration
     ) -> (polled: [NodeName], offers: Int, awaited: Set<NodeName>) {
         let enough = min(2 * wanted, Limits.offers.upperBound)
         if enough > offersPerOwner {
@@ -154,7 +160,7 @@ public struct OfferBook: Sendable {
         let soleNotifyingOwner = soleNotifyingOwner
         var (due, old): (Set<NodeName>, [NodeName]) = ([], [])
         for (name, owner) in owners where !owner.lacksOfferSupport && name != soleNotifyingOwner {
-            let willNotify = expectsNotices && owner.items.isEmpty && !owner.isTruncated
+            let willNotify = expectsNewTaskNotices && owner.items.isEmpty && !owner.isTruncated
             let limit = willNotify ? Limits.emptyOfferAge : refreshInterval
             let age = owner.updatedAt.map { now - $0 } ?? limit
             if age >= limit || owner.needsRefill || owner.hasNewTasks { due.insert(name) }
@@ -165,9 +171,9 @@ public struct OfferBook: Sendable {
         var awaited = due
         for name in due.union(old).sorted() {
             if let polledAt = owners[name]?.polledAt {
-                guard now - polledAt >= timeout(name) else { continue }
+                guard now - polledAt >= responseTimeout(name) else { continue }
                 awaited.remove(name)
-                discardOffers(name)
+                discardOffers(ofOwner: name)
             } else {
                 owners[name]?.polledAt = now
                 polled.append(name)
@@ -177,10 +183,10 @@ public struct OfferBook: Sendable {
     }
 
     /// Returns whether the owner was polled and has not responded yet.
-    public func isPollInFlight(_ name: NodeName) -> Bool { owners[name]?.polledAt != nil }
+    public func isPollInFlight(toOwner name: NodeName) -> Bool { owners[name]?.polledAt != nil }
 
-    /// Discards an owner's outdated offers.
-    private mutating func discardOffers(_ name: NodeName) {
+    /// Discards the tasks that an owner has advertised, because the list is outdated.
+    private mutating func discardOffers(ofOwner name: NodeName) {
         guard let owner = owners[name] else { return }
         if !owner.items.isEmpty { ready.removeAll(of: owner.number) }
         owners[name]?.items = [:]
@@ -188,41 +194,43 @@ public struct OfferBook: Sendable {
         owners[name]?.hasNewTasks = false
     }
 
-    /// Handles the result of polling an owner.
+    /// Stores the ready tasks (offers) that a polled owner has advertised.
     ///
     /// - Parameters:
     ///   - offers: The owner's offers, or nil if it did not respond or does not support offers.
     ///   - hasResponded: Whether the owner responded.
     /// - Returns: Whether the owner has tasks now and had none before.
     @discardableResult
-    public mutating func handlePollResult(_ offers: Offers?, hasResponded: Bool, from name: NodeName, at now: Instant)
+    public mutating func applyPollResult(
+        _ offers: Offers?, hasResponded: Bool, fromOwner name: NodeName, at now: Instant
+    )
         -> Bool
     {
         owners[name]?.polledAt = nil
         let wasEmpty = owners[name]?.items.isEmpty ?? true
         if let offers {
-            replaceOffers(offers, of: name, at: now)
+            replaceOffers(offers, ofOwner: name, at: now)
             return wasEmpty && !offers.tasks.isEmpty
         }
-        discardOffers(name)
+        discardOffers(ofOwner: name)
         owners[name]?.updatedAt = nil
         owners[name]?.lacksOfferSupport = hasResponded
         return false
     }
 
-    /// The owners that run a release without offers, sorted by rank.
+    /// The owners that run an older release that cannot advertise its ready tasks, in this node's order of preference.
     public var ownersWithoutOfferSupport: [NodeName] {
         owners.filter(\.value.lacksOfferSupport).keys.sorted { ranks[$0] ?? 0 < ranks[$1] ?? 0 }
     }
 
-    private mutating func replaceOffers(_ offers: Offers, of name: NodeName, at now: Instant) {
+    private mutating func replaceOffers(_ offers: Offers, ofOwner name: NodeName, at now: Instant) {
         guard var owner = owners[name] else { return }
         let old = owner.items
         owner.items = [:]
         for offer in offers.tasks where !owner.requestedTasks.contains(offer.id) {
-            var item = makeReadyQueueItem(offer, from: name, owner.number)
+            var item = makeReadyQueueItem(for: offer, owner: name, syntheticLedgerID: owner.number)
             if let known = old[offer.id] {
-                if known.isEquivalent(item) { item = known } else { ready.remove(known) }
+                if known.hasSameQueuePosition(as: item) { item = known } else { ready.remove(known) }
             }
             if old[offer.id] != item { ready.insert(item) }
             owner.items[offer.id] = item
@@ -235,12 +243,14 @@ public struct OfferBook: Sendable {
         owners[name] = owner
     }
 
-    /// Converts an offer to a ready queue item, and rounds its submission time down to `Limits.offerAge`, the precision
-    /// of the offers.
+    /// Converts a task that an owner has advertised to a ready queue item. Rounds the submission time down to a
+    /// multiple of `Limits.offerAge`, because the advertised lists may be that old.
     ///
-    /// Among tasks of equal age, this node's tasks come first, followed by each other owner's in turn. A worker that
-    /// leases several tasks therefore needs requests to few owners.
-    private func makeReadyQueueItem(_ offer: Offer, from name: NodeName, _ number: LedgerID) -> ReadyQueue.Item {
+    /// Among tasks with the same rounded time, this node's tasks come first, followed by each other owner's in turn. A
+    /// worker that leases several tasks therefore needs requests to few owners.
+    private func makeReadyQueueItem(for offer: Offer, owner name: NodeName, syntheticLedgerID number: LedgerID)
+        -> ReadyQueue.Item
+    {
         let grain = Limits.offerAge.nanoseconds
         let remainder = (offer.enqueuedAt.nanoseconds % grain + grain) % grain
         return ReadyQueue.Item(
@@ -258,14 +268,15 @@ public struct OfferBook: Sendable {
     /// - Parameter owner: If set, the selection stops before the first task of any other owner.
     /// - Returns: Fewer tasks than wanted if an owner must be polled first (`needsPoll`), or if there are no more
     ///   tasks.
-    public mutating func selectTasks(_ wanted: Int, of owner: NodeName? = nil, at now: Instant) -> [Selection] {
+    public mutating func selectTasks(count wanted: Int, onlyFrom owner: NodeName? = nil, at now: Instant) -> [Selection]
+    {
         var chosen: [NodeName: [TaskID]] = [:]
         var count = 0
         if let soleNotifyingOwner {
             if owner ?? soleNotifyingOwner == soleNotifyingOwner { chosen[soleNotifyingOwner] = [] }
         } else if !needsPoll {
             while count < wanted, owner == nil || ready.head.flatMap({ names[$0.ledger] }) == owner,
-                let item = ready.popHead(), let name = names[item.ledger]
+                let item = ready.popNextItem(), let name = names[item.ledger]
             {
                 owners[name]?.items[item.id] = nil
                 owners[name]?.requestedTasks.insert(item.id)
@@ -288,14 +299,14 @@ public struct OfferBook: Sendable {
     /// The number of tasks that are ahead of a given task, by owner.
     public struct TasksAhead: Sendable {
         public var counts: [NodeName: Int]  // Bound: one entry per member.
-        /// Whether more tasks are ahead than were counted.
+        /// Whether the counts are lower bounds, because some owners have not advertised all of their tasks.
         public var isMore: Bool
     }
 
-    /// Counts the offered tasks that are ahead of a task.
+    /// Counts, for each owner, the advertised tasks that would be leased before the task `id`.
     ///
-    /// - Parameter owner: The task's owner, which may have too many earlier tasks to have offered this one.
-    public func tasksAhead(of id: TaskID, from owner: NodeName) -> TasksAhead {
+    /// - Parameter owner: The node that owns the task. Its advertised list may be truncated before the task.
+    public func tasksAhead(of id: TaskID, ownedBy owner: NodeName) -> TasksAhead {
         var ahead = TasksAhead(counts: [:], isMore: true)
         var left = owners.mapValues(\.items.count)
         for item in ready.peekItems(limit: ready.count) {
@@ -306,7 +317,7 @@ public struct OfferBook: Sendable {
             guard let name = names[item.ledger] else { continue }
             ahead.counts[name, default: 0] += 1
             left[name, default: 0] -= 1
-            // The order is unknown beyond the last offer of a truncated list.
+            // This owner has more tasks than it advertised, so the order after its last advertised task is unknown.
             if left[name] == 0, owners[name]?.isTruncated == true { break }
         }
         if owners[owner]?.items[id] == nil, owners[owner]?.isTruncated != true { ahead.isMore = false }
@@ -318,17 +329,17 @@ public struct OfferBook: Sendable {
         soleNotifyingOwner == nil && owners.contains { $0.value.needsRefill || $0.value.hasNewTasks }
     }
 
-    /// Updates the offers after a lease request to an owner.
+    /// Updates an owner's advertised tasks after a lease request to that owner has ended.
     ///
     /// - Parameter leasedCount: The number of tasks that the owner leased, or nil if it did not respond.
-    public mutating func handleLeaseResponse(
-        _ selection: Selection, leasedCount: Int?, _ offers: Offers?, at now: Instant
+    public mutating func applyLeaseResponse(
+        for selection: Selection, leasedCount: Int?, newOffers offers: Offers?, at now: Instant
     ) {
         owners[selection.owner]?.requestedTasks.subtract(selection.preferredTasks)
         if let offers {
-            replaceOffers(offers, of: selection.owner, at: now)
+            replaceOffers(offers, ofOwner: selection.owner, at: now)
         } else if leasedCount == nil {
-            discardOffers(selection.owner)
+            discardOffers(ofOwner: selection.owner)
             owners[selection.owner]?.updatedAt = nil
         } else if let leasedCount, leasedCount < selection.wanted {
             owners[selection.owner]?.updatedAt = nil
@@ -337,21 +348,24 @@ public struct OfferBook: Sendable {
 }
 
 extension ReadyQueue.Item {
-    /// Returns whether a new offer of the same task leaves its position in the order essentially unchanged.
-    fileprivate func isEquivalent(_ other: Self) -> Bool {
+    /// Returns whether `other`, a newer item for the same task, would have essentially the same position in the ready
+    /// queue.
+    fileprivate func hasSameQueuePosition(as other: Self) -> Bool {
         priority == other.priority && queue == other.queue && fairnessKey == other.fairnessKey
             && (enqueuedAt - other.enqueuedAt).nanoseconds.magnitude <= 2 * Limits.offerAge.nanoseconds.magnitude
     }
 }
 
 extension Limits {
-    /// The range for the number of offers that an owner sends at a time.
+    /// The smallest and largest number of ready tasks that an owner is requested to advertise at a time.
     public static let offers = 64...1000
-    /// The maximum age of other owners' offers while workers are requesting tasks.
+    /// How old an owner's list of advertised tasks may become before it is refreshed, while workers are requesting
+    /// tasks.
     public static let offerAge = Duration.milliseconds(100)
-    /// The mean time between polls. With many owners, offers may therefore be older than `offerAge`.
+    /// The minimum average time between two polls for advertised tasks, across all owners. With many owners, the lists
+    /// may therefore be older than `offerAge`.
     static let offerPollSpacing = Duration.milliseconds(5)
-    /// How often an owner without ready tasks is polled. Polling is only a fallback, because the owner learns each
-    /// second that workers are waiting, and announces new tasks.
+    /// The interval at which an owner without ready tasks is polled. The poll is only a fallback: the owner is notified
+    /// every second that workers are waiting, and then announces new tasks itself.
     static let emptyOfferAge = Duration.seconds(10)
 }

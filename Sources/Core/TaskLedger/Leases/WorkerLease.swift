@@ -15,7 +15,7 @@ public struct WorkerLease: Hashable, Sendable {
     }
 }
 
-/// The string form that workers receive and treat as opaque.
+/// Converts a lease to and from the string that workers receive. Workers treat the string as opaque.
 extension WorkerLease: LosslessStringConvertible {
     public var description: String {
         let token = attempt.token
@@ -50,16 +50,18 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
     public var held: [WorkerLease]
-    /// Whether `held` is complete. Any other lease of this worker then never arrived or was abandoned.
+    /// Whether `held` lists every lease that the worker holds. If true, any other lease granted to this worker either
+    /// never reached it or was abandoned.
     public var listsAllLeases: Bool
-    /// Whether the worker's contact node has lost its connection to the worker, which may have exited.
+    /// Whether the node that forwards the worker's requests has lost its connection to the worker. The worker may have
+    /// exited.
     public var isDisconnected: Bool
     /// Tasks to lease first. If one is no longer available, the owner substitutes its next task.
     public var preferredTasks: [TaskID]
     /// The `ReadyQueue` sort key of the best task at other owners. Substitutes must not sort after this key. Nil means
     /// no limit.
     public var sortKeyLimit: Instant?
-    /// The number of further ready tasks that the owner should list in its response. See `OfferBook`.
+    /// The number of further ready tasks that the owner should advertise in its response. See `OfferBook`.
     public var offerLimit: Int
 
     public init(
@@ -106,11 +108,12 @@ public struct StoppedLease: Hashable, Sendable {
 
 /// The owner's response to a `WorkerLeaseRequest`.
 public struct WorkerGrant: Hashable, Sendable {
-    /// The worker's name with the generation of this grant.
+    /// The worker's name, with a random generation that identifies this grant.
     public var holder: NodeID
     public var assignments: [Assignment]
     public var stopped: [StoppedLease]
-    /// The owner's next ready tasks. Nil if none were requested, or if the owner does not support offers.
+    /// The ready tasks that the owner would lease next. Nil if the request did not call for them, or if the owner runs
+    /// a release that cannot list them.
     public var offers: Offers?
 
     public init(holder: NodeID, assignments: [Assignment], stopped: [StoppedLease], offers: Offers? = nil) {
@@ -136,7 +139,8 @@ struct WorkerLeaseTracker: Sendable {
         var contactNode: NodeName?
         /// When the lease is checked next, or nil if no timer is set.
         var timer: Instant?
-        /// The sequence number of the entry that last changed the duration of the lease.
+        /// The sequence number of the ledger entry that last changed the lease's duration, or 0 if the duration has not
+        /// changed.
         var durationChangeSequence: UInt64 = 0
 
         var nextDeadline: Instant { min(expiresAt, attemptDeadline) }
@@ -144,7 +148,8 @@ struct WorkerLeaseTracker: Sendable {
 
     private var trackedLeases: [TaskID: TrackedLease] = [:]  // Bound: one entry per unfinished task.
     private var tasks: [NodeName: Set<TaskID>] = [:]  // Bound: one entry per unfinished task.
-    /// Workers that must be notified because one of their leases has ended or should stop, by contact node.
+    /// The workers that must be notified that one of their leases has ended or should stop, keyed by the node that each
+    /// worker contacted last.
     private var workersToNotify: [NodeName: Set<NodeName>] = [:]  // Bound: one entry per member.
 
     subscript(id: TaskID) -> TrackedLease? { trackedLeases[id] }
@@ -154,41 +159,41 @@ struct WorkerLeaseTracker: Sendable {
 
     mutating func startTracking(_ tracked: TrackedLease) {
         let id = tracked.lease.attempt.id
-        remove(id)
+        removeLeaseReturningTimer(of: id)
         trackedLeases[id] = tracked
         tasks[tracked.lease.holder.name, default: []].insert(id)
     }
 
     /// Extends the lease to `duration` from now, and updates the contact node if one is given.
-    mutating func renew(_ id: TaskID, for duration: Duration, at now: Instant, contactNode: NodeName?) {
+    mutating func renewLease(of id: TaskID, for duration: Duration, at now: Instant, contactNode: NodeName?) {
         trackedLeases[id]?.duration = duration
         trackedLeases[id]?.expiresAt = now + duration
         if let contactNode { trackedLeases[id]?.contactNode = contactNode }
     }
 
-    mutating func recordDurationChange(of id: TaskID, at sequence: UInt64) {
+    mutating func recordDurationChange(of id: TaskID, atEntrySequence sequence: UInt64) {
         trackedLeases[id]?.durationChangeSequence = sequence
     }
 
     /// Shortens the lease after the worker has disconnected from `contactNode`. Has no effect if the worker has
     /// contacted another node since.
-    mutating func shortenLease(_ id: TaskID, to duration: Duration, at now: Instant, contactNode: NodeName) {
+    mutating func shortenLease(of id: TaskID, to duration: Duration, at now: Instant, contactNode: NodeName) {
         guard let tracked = trackedLeases[id], tracked.contactNode == nil || tracked.contactNode == contactNode else {
             return
         }
         trackedLeases[id]?.expiresAt = min(tracked.expiresAt, now + duration)
     }
 
-    /// Moves the lease's expiry and the attempt's deadline to `time` if they are earlier.
-    mutating func postponeDeadlines(_ id: TaskID, to time: Instant) {
+    /// Extends the lease's expiry time and the attempt's deadline so that neither is before `time`.
+    mutating func postponeDeadlines(of id: TaskID, to time: Instant) {
         guard let tracked = trackedLeases[id] else { return }
         trackedLeases[id]?.expiresAt = max(tracked.expiresAt, time)
         trackedLeases[id]?.attemptDeadline = max(tracked.attemptDeadline, time)
     }
 
-    /// Moves the lease's timer to its next deadline, unless the timer already fires by then.
+    /// Sets the lease's timer to the lease's next deadline, unless the timer is already set to that time or earlier.
     ///
-    /// - Returns: The previous and the new timer, or nil if the timer is unchanged.
+    /// - Returns: The previous and the new firing time, or nil if the timer is unchanged.
     mutating func rescheduleTimer(of id: TaskID) -> (from: Instant?, to: Instant)? {
         guard let tracked = trackedLeases[id], tracked.timer.map({ tracked.nextDeadline < $0 }) ?? true else {
             return nil
@@ -198,19 +203,20 @@ struct WorkerLeaseTracker: Sendable {
     }
 
     /// Clears the lease's timer and returns the lease. Returns nil if the lease is unknown or its timer is not due yet.
-    mutating func takeDueTimer(of id: TaskID, at now: Instant) -> TrackedLease? {
+    mutating func takeLeaseIfTimerIsDue(of id: TaskID, at now: Instant) -> TrackedLease? {
         guard let tracked = trackedLeases[id], tracked.timer.map({ $0 <= now }) ?? true else { return nil }
         trackedLeases[id]?.timer = nil
         return tracked
     }
 
-    /// Restarts every lease, after a period in which no worker could have renewed its leases.
+    /// Extends every lease to its full duration from `now`. Used after a period in which workers could not renew their
+    /// leases.
     mutating func renewAll(at now: Instant) {
         for (id, tracked) in trackedLeases { trackedLeases[id]?.expiresAt = now + tracked.duration }
     }
 
     /// Queues a notification to the worker that the task's lease has changed.
-    mutating func queueNotification(_ id: TaskID) {
+    mutating func queueWorkerNotification(about id: TaskID) {
         guard let tracked = trackedLeases[id], let contactNode = tracked.contactNode else { return }
         workersToNotify[contactNode, default: []].insert(tracked.lease.holder.name)
     }
@@ -221,9 +227,10 @@ struct WorkerLeaseTracker: Sendable {
         return workersToNotify.sorted { $0.key < $1.key }.map { ($0.key, $0.value.sorted()) }
     }
 
-    /// Stops tracking the task's lease, and returns the time of its timer, if one was set.
+    /// Stops tracking the task's lease. Returns the time at which the lease's timer was set to fire, so that the caller
+    /// can cancel it, or nil if no timer was set.
     @discardableResult
-    mutating func remove(_ id: TaskID) -> Instant? {
+    mutating func removeLeaseReturningTimer(of id: TaskID) -> Instant? {
         guard let tracked = trackedLeases.removeValue(forKey: id) else { return nil }
         let worker = tracked.lease.holder.name
         tasks[worker]?.remove(id)
@@ -231,16 +238,17 @@ struct WorkerLeaseTracker: Sendable {
         return tracked.timer
     }
 
-    /// Queues a notification to the worker, stops tracking the lease, and returns the time of its timer.
-    mutating func removeAndNotify(_ id: TaskID) -> Instant? {
+    /// Stops tracking the task's lease, and queues a notification to its worker. Returns the time at which the lease's
+    /// timer was set to fire, or nil if no timer was set.
+    mutating func removeLeaseAndNotifyWorker(of id: TaskID) -> Instant? {
         guard !trackedLeases.isEmpty else { return nil }
-        queueNotification(id)
-        return remove(id)
+        queueWorkerNotification(about: id)
+        return removeLeaseReturningTimer(of: id)
     }
 
     mutating func removeAll(of ledger: LedgerID) {
         for id in trackedLeases.values.lazy.filter({ $0.lease.attempt.ledger == ledger }).map(\.lease.attempt.id) {
-            remove(id)
+            removeLeaseReturningTimer(of: id)
         }
     }
 }

@@ -5,14 +5,14 @@ import DequeModule
 ///
 /// The most recent evictions are known exactly. For older evictions, only the highest task ID is known.
 public struct EvictionHistory: Sendable {
-    /// The final statuses of evicted tasks. A full copy carries these counts separately, because it has no records of
-    /// those tasks.
+    /// The number of evicted tasks with each final status. A full copy of the ledger transfers these counts separately,
+    /// because the tasks' records no longer exist.
     public private(set) var counts = TaskCounts()
     /// Recently evicted tasks with the token of their outcome.
-    private var recent: [TaskID: FencingToken] = [:]  // Bound: `Limits.rememberedEvictions`.
+    private var recent: [TaskID: FencingToken] = [:]  // Bound: at most `Limits.rememberedEvictions` entries.
     /// The keys of `recent`, oldest first.
     private var order: Deque<TaskID> = []
-    /// Tasks up to this ID may have been evicted although `recent` does not list them.
+    /// The highest ID that may have been evicted without being listed in `recent`. Nil if `recent` lists all evictions.
     private var horizon: TaskID?
 
     /// Returns whether the task was evicted recently. Returns false for a task that was evicted long ago.
@@ -21,14 +21,16 @@ public struct EvictionHistory: Sendable {
     /// Returns whether an unknown task may have been evicted, in which case it must not be treated as new.
     func mayContain(_ id: TaskID) -> Bool { recent[id] != nil || horizon.map { id <= $0 } ?? false }
 
-    /// Returns the token of a recently evicted task's outcome, used to recognize a later outcome as a duplicate.
+    /// Returns the fencing token of the attempt that finished a recently evicted task, or nil if the task was not
+    /// evicted recently. The token identifies later outcome reports as duplicates.
     func finalToken(of id: TaskID) -> FencingToken? { recent[id] }
 
-    /// The highest ID that may have been evicted. A full copy carries this value in addition to the task records.
+    /// The highest task ID that may have been evicted, or nil if no task was evicted. A full copy of the ledger
+    /// transfers this ID along with the task records.
     public var highestID: TaskID? { [recent.keys.max(), horizon].compactMap(\.self).max() }
 
     /// Records the eviction of a finished task.
-    mutating func add(_ record: TaskRecord) {
+    mutating func recordEviction(of record: TaskRecord) {
         recent[record.id] = record.finalToken ?? FencingToken(run: record.run, term: Term(0), attempt: 0)
         order.append(record.id)
         while order.count > Limits.rememberedEvictions, let oldest = order.popFirst() {

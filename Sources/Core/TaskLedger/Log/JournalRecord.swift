@@ -5,7 +5,7 @@ public import ApusPrimitives
 ///
 /// The codec's tags are stable, because later releases read these records.
 public enum JournalRecord: Hashable, Sendable {
-    /// The copy of a ledger to which entries were appended.
+    /// Identifies which of the node's copies of a ledger a record's entries were appended to.
     public enum Target: UInt8, Hashable, Sendable {
         /// The node's current replica.
         case held
@@ -15,31 +15,34 @@ public enum JournalRecord: Hashable, Sendable {
 
     /// The reason for writing a full copy of a ledger.
     public enum Purpose: UInt8, Hashable, Sendable {
-        /// A primary is sending the copy, which atomically replaces the current replica at `copyEnds`.
+        /// The ledger's primary is sending the copy. At the `copyEnds` record, the copy atomically replaces the node's
+        /// current replica.
         case incoming
         /// A snapshot of the node's own replica, which allows older journal segments to be deleted.
         case snapshot
     }
 
-    /// Contiguous entries, with the sequence number that was known to be committed when they were written.
+    /// Consecutive ledger entries. `committed` is the highest sequence number that was known to be committed when the
+    /// record was written.
     case entries(LedgerID, Target, [LedgerEntry], committed: UInt64)
     /// The replica has observed a higher term, and rejects lower terms from now on.
     case seen(LedgerID, Term)
     /// The start of a full copy. Task records follow, interleaved with new entries.
     case copyBegins(LedgerID, Purpose, position: LogPosition, seen: Term)
-    /// The possibly uncommitted entries up to the copy's position, written right after `copyBegins`. The task records
-    /// already reflect these entries.
+    /// The ledger's last entries at the start of a full copy, which may be uncommitted. This record directly follows
+    /// `copyBegins`. The entries are not applied again, because the copied task records already include their changes.
     case copyTail(LedgerID, Purpose, [LedgerEntry])
-    /// Task records at the time of writing, which reflect all entries written before.
+    /// A batch of task records in a full copy. The records include the changes of all entries that precede them in the
+    /// journal.
     case copyRecords(LedgerID, Purpose, [TaskRecord])
-    /// Idempotency keys at the time of writing.
+    /// A batch of idempotency keys in a full copy.
     case copyKeys(LedgerID, Purpose, [KeyBinding])
     /// The end of a full copy. Tasks up to `evictedUpTo` may have been evicted, and `counts` has their final statuses.
     case copyEnds(LedgerID, Purpose, committed: UInt64, evictedUpTo: TaskID?, counts: TaskCounts = TaskCounts())
     /// The node has deleted its replica of the ledger.
     case dropped(LedgerID)
-    /// The first record of a store, written before any peer learns of the store. An empty journal therefore indicates
-    /// data loss.
+    /// The first record of a new store, written before any peer learns of the store. If a known store has an empty
+    /// journal, its data was therefore lost.
     case opened
 
     public var ledger: LedgerID? {
@@ -61,7 +64,7 @@ public enum JournalRecord: Hashable, Sendable {
 /// - Any other inconsistency is corruption and makes the ledger unreadable; no record is skipped silently. A later full
 ///   copy makes the ledger readable again.
 public struct StoredLedgers: Sendable {
-    /// A sequence of records that the journal's writer cannot have produced.
+    /// An inconsistency between journal records that correct operation cannot produce.
     public enum Corruption: Error, Hashable, Sendable, CustomStringConvertible {
         case gap(LedgerID, after: LogPosition, found: LogPosition)
         case missingCopyStart(LedgerID)
@@ -138,7 +141,8 @@ public struct StoredLedgers: Sendable {
 
     public mutating func apply(_ record: JournalRecord) throws(Corruption) {
         guard let id = record.ledger else { return }
-        // Remove the value, so that each copy is uniquely referenced and is mutated in place.
+        // Take the ledger out of the dictionary, so that its copies are uniquely referenced and can be mutated in
+        // place.
         var stored = ledgers.removeValue(forKey: id) ?? Stored()
         defer {
             if stored.held != nil { unreadable[id] = nil }
@@ -151,15 +155,15 @@ public struct StoredLedgers: Sendable {
                 throw .gap(id, after: .start, found: first.position)
             }
             let allowsGap = ledgersWithGap.contains(id)
-            try Self.replayEntries(entries, committed: committed, to: &stored.held, allowsGap: allowsGap)
-            try Self.replayEntries(entries, committed: committed, to: &stored.snapshot, allowsGap: allowsGap)
+            try Self.replayEntries(entries, committedSequence: committed, onto: &stored.held, allowsGap: allowsGap)
+            try Self.replayEntries(entries, committedSequence: committed, onto: &stored.snapshot, allowsGap: allowsGap)
         case .entries(_, .incoming, let entries, let committed):
             guard stored.incoming != nil else { throw .missingCopyStart(id) }
-            try Self.replayEntries(entries, committed: committed, to: &stored.incoming)
+            try Self.replayEntries(entries, committedSequence: committed, onto: &stored.incoming)
         case .seen(_, let term):
             if stored.held == nil, !isInSnapshot, unreadable[id] == nil { stored.held = LedgerCopy(id: id) }
-            stored.held?.observeTerm(term)
-            stored.snapshot?.observeTerm(term)
+            stored.held?.raiseHighestTerm(to: term)
+            stored.snapshot?.raiseHighestTerm(to: term)
         case .copyBegins(_, .incoming, let position, let seen):
             stored.incoming = LedgerCopy(id: id, last: position, highestTerm: seen)
         case .copyBegins(_, .snapshot, let position, let seen):
@@ -187,8 +191,8 @@ public struct StoredLedgers: Sendable {
             copy.recordEvictions(upTo: evictedUpTo, counts: counts)
             copy.commit(upTo: committed)
             stored.held = copy
-            // The incoming copy was written entirely after the snapshot started, or the snapshot would not have
-            // started.
+            // The incoming copy can serve as the snapshot: a snapshot never starts while a copy is incoming, so all of
+            // this copy's records follow the snapshot's start.
             if isInSnapshot { stored.snapshot = copy }
             stored.incoming = nil
         case .copyEnds(_, .snapshot, let committed, let evictedUpTo, let counts):
@@ -204,7 +208,7 @@ public struct StoredLedgers: Sendable {
     }
 
     private static func replayEntries(
-        _ entries: [LedgerEntry], committed: UInt64, to copy: inout LedgerCopy?, allowsGap: Bool = false
+        _ entries: [LedgerEntry], committedSequence: UInt64, onto copy: inout LedgerCopy?, allowsGap: Bool = false
     ) throws(Corruption) {
         guard var held = copy else { return }
         copy = nil
@@ -218,6 +222,6 @@ public struct StoredLedgers: Sendable {
             }
             held.apply(entry)
         }
-        held.commit(upTo: committed)
+        held.commit(upTo: committedSequence)
     }
 }

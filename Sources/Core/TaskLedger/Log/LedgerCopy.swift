@@ -21,8 +21,8 @@ public struct LedgerCopy: Sendable {
     private var recentCost = 0
     /// The sequence number up to which entries are known to be committed.
     public private(set) var committed: UInt64 = 0
-    /// The last term in which this process was the ledger's primary, set when it steps down. Nil if that has not
-    /// happened since the process started.
+    /// The term in which this process most recently stepped down as the ledger's primary. Nil if the process has never
+    /// stepped down.
     private var lastPrimaryTerm: Term?
 
     public init(id: LedgerID, last: LogPosition = .start, highestTerm: Term = Term(0)) {
@@ -62,19 +62,19 @@ public struct LedgerCopy: Sendable {
         for binding in bindings { state.bindKey(binding) }
     }
 
-    /// Removes expired keys. This needs no ledger entry, because an expired binding has no effect on replicas that keep
-    /// it longer.
-    mutating func pruneKeys(at now: Instant, upTo limit: Int) { state.pruneKeys(at: now, upTo: limit) }
+    /// Removes up to `limit` expired idempotency keys. The removal needs no ledger entry, because an expired key has no
+    /// effect on a replica that still stores it.
+    mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) { state.removeExpiredKeys(at: now, upTo: limit) }
 
-    /// Corrects whether the task is blocked by its ordering key. See `LedgerState.repairLaneOrder`.
-    mutating func repairLaneOrder(of id: TaskID) { state.repairLaneOrder(of: id) }
+    /// Unblocks the task if it is the first unfinished task with its ordering key, and blocks it otherwise.
+    mutating func repairOrderingKeyBlocking(of id: TaskID) { state.repairOrderingKeyBlocking(of: id) }
 
     mutating func recordEvictions(upTo id: TaskID?, counts: TaskCounts? = nil) {
         state.recordEvictions(upTo: id, counts: counts)
     }
 
-    /// Adds entries up to `last` to `recentEntries` without applying them, because the task records already reflect
-    /// them.
+    /// Adds the last entries of a full copy to `recentEntries`. Does not apply them, because the copied task records
+    /// already include their changes.
     mutating func restoreRecentEntries(_ entries: [LedgerEntry]) {
         recentEntries.append(contentsOf: entries)
         recentCost += entries.reduce(0) { $0 + $1.event.cost }
@@ -98,13 +98,13 @@ public struct LedgerCopy: Sendable {
     }
 
     /// Records that this process has stepped down as the primary of `term`.
-    mutating func recordPrimaryTerm(in term: Term) { lastPrimaryTerm = term }
+    mutating func recordStepDown(fromTerm term: Term) { lastPrimaryTerm = term }
 
     /// Raises the highest observed term, so that lower terms are rejected from now on.
-    mutating func observeTerm(_ term: Term) { highestTerm = max(highestTerm, term) }
+    mutating func raiseHighestTerm(to term: Term) { highestTerm = max(highestTerm, term) }
 
-    /// Drops old committed entries, and keeps only a limited number that let other replicas catch up without a full
-    /// copy.
+    /// Drops the oldest committed entries from memory. Keeps a limited number, so that other replicas can catch up
+    /// without a full copy.
     private mutating func trimRecentEntries() {
         while let first = recentEntries.first, first.position.sequence <= committed,
             recentEntries.count > Limits.recentEntries || recentCost > Limits.recentBytes
@@ -128,15 +128,16 @@ public struct LedgerCopy: Sendable {
             recentEntries.dropFirst(Int(max(committed + 1, first.position.sequence) - first.position.sequence)))
     }
 
-    /// Returns the next entries that this process wrote as primary but could not commit, and so never confirmed to a
-    /// client.
+    /// Returns the next batch of entries that this process wrote as the primary but could not commit. No client has
+    /// received a confirmation for these entries.
     ///
-    /// There are no such entries once a later primary has written to this replica, because that primary has them and
+    /// Once a later primary has written to this replica, no entry qualifies, because that primary has the entries and
     /// may have confirmed them.
     ///
-    /// - Parameter sequence: The last sequence number examined. Advances by at most `limit`.
+    /// - Parameter sequence: The last sequence number examined. Each call examines up to `limit` entries and advances
+    ///   it.
     /// - Returns: Nil if there are no more entries.
-    func unconfirmedEntries(after sequence: inout UInt64, limit: Int) -> [LedgerEntry]? {
+    func unconfirmedEntries(afterSequence sequence: inout UInt64, limit: Int) -> [LedgerEntry]? {
         guard let lastPrimaryTerm, lastPrimaryTerm == last.term, let first = recentEntries.first else { return nil }
         let start = max(sequence, committed, first.position.sequence - 1)
         guard start < last.sequence else { return nil }
@@ -157,20 +158,20 @@ public struct LedgerCopy: Sendable {
     }
 
     /// Returns whether all entries after `sequence` are still in memory.
-    func hasEntries(after sequence: UInt64) -> Bool {
+    func hasEntries(afterSequence sequence: UInt64) -> Bool {
         sequence >= last.sequence || recentEntries.first.map { sequence + 1 >= $0.position.sequence } ?? false
     }
 
     /// Returns the entries after `sequence`, limited by `bound` if given. Returns nil if they are no longer in memory.
-    public func entries(after sequence: UInt64, within bound: Bound? = nil) -> [LedgerEntry]? {
+    public func entries(afterSequence sequence: UInt64, within bound: Bound? = nil) -> [LedgerEntry]? {
         guard sequence < last.sequence else { return [] }
-        guard hasEntries(after: sequence), let first = recentEntries.first else { return nil }
+        guard hasEntries(afterSequence: sequence), let first = recentEntries.first else { return nil }
         let remaining = recentEntries[Int(sequence + 1 - first.position.sequence)...]
-        return Array(bound.map { remaining.longestPrefix(within: $0, cost: \.event.cost) } ?? remaining)
+        return Array(bound.map { remaining.longestPrefix(within: $0, byteSize: \.event.cost) } ?? remaining)
     }
 
     /// Returns the position of the entry with this sequence number, or nil if the entry is not in memory.
-    func position(at sequence: UInt64) -> LogPosition? {
+    func position(atSequence sequence: UInt64) -> LogPosition? {
         if sequence == last.sequence { return last }
         if sequence == 0 { return .start }
         guard let first = recentEntries.first, sequence >= first.position.sequence, sequence < last.sequence else {

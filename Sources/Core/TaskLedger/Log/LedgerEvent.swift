@@ -35,14 +35,15 @@ public struct LedgerEntry: Hashable, Sendable {
 /// A change to a task, decided by the task's owner. Events are journaled and replicated, so their codec tags are
 /// stable.
 public enum LedgerEvent: Hashable, Sendable {
-    // Indirect, because the payload is much larger than the others and entries are copied often.
+    // A task was accepted. The case is indirect, because its payload is much larger than that of other cases and events
+    // are copied often.
     indirect case accepted(Acceptance)
     /// A task or workflow was restored from a backup with this record. See `TaskOwner+Restore.swift`.
     indirect case restored(TaskRecord)
     /// The task was leased to an executor. A lease to one of the owner's own slots also starts the attempt.
     case leased(TaskID, Lease)
-    /// The executor started the attempt. If `workerLeaseMilliseconds` is set, a worker changed its lease duration;
-    /// earlier releases read that as a repeated start.
+    /// The executor started the attempt. If `workerLeaseMilliseconds` is not nil, the event instead records that a
+    /// worker changed its lease duration. Earlier releases read such an event as a harmless second start.
     case started(TaskID, FencingToken, at: Timestamp, workerLeaseMilliseconds: UInt32? = nil)
     /// The attempt saved a JSON checkpoint for the next attempt. An empty array clears the checkpoint.
     case checkpointSaved(TaskID, FencingToken, [UInt8])
@@ -51,14 +52,15 @@ public enum LedgerEvent: Hashable, Sendable {
     case failed(TaskID, FencingToken, TaskFailure, by: NodeName?, at: Timestamp)
     /// An attempt failed, and another one is due later.
     case rescheduled(TaskID, FencingToken, TaskFailure, due: Instant, at: Timestamp)
-    /// The lease was revoked because the executor was lost or never received it. `isBlamed` is true if the attempt had
-    /// started, or if an earlier lease also ended without a reported start.
+    /// The lease was revoked, because the executor was lost or never received the lease. `isBlamed` means that the
+    /// interruption counts toward the task's crash limit: the attempt had started, or an earlier lease also ended
+    /// without a reported start.
     case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp)
     /// A client requested cancellation while an executor holds the task.
     case cancelRequested(TaskID, at: Timestamp)
     case cancelled(TaskID, at: Timestamp)
     case expired(TaskID, at: Timestamp)
-    /// A second outcome arrived and was discarded.
+    /// A further outcome was reported for a task that already had one, and was discarded.
     case duplicateDiscarded(TaskID)
     /// The finished task was removed from the ledger, for example because the registry has its outcome, its TTL expired
     /// or a client purged it.
@@ -67,28 +69,29 @@ public enum LedgerEvent: Hashable, Sendable {
     case changed(TaskID, Priority, due: Instant?, at: Timestamp)
     /// Keys were bound without accepting a task, for example keys of a shard that is moving to this ledger.
     case keysBound([KeyBinding])
-    /// A client retried a finished task. The new run is ordered in the queue by `enqueuedAt`.
+    /// A client retried a finished task. `enqueuedAt` determines the new run's position in the queue.
     indirect case retried(TaskID, run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming = RunTiming())
     /// A dependency (the second ID) of a task (the first ID) has finished, which may unblock or finish the task. See
     /// `TaskDependencies`.
     case dependencyEnded(TaskID, TaskID, ParentOutcome, at: Timestamp)
-    /// A workflow and its steps, or additional steps, were accepted atomically. The array is never empty.
+    /// Several tasks were accepted atomically: a workflow with its steps, or additional steps of a workflow. The array
+    /// is never empty.
     case acceptedTogether([Acceptance])
     /// A step has failed permanently, so the workflow starts no further steps.
     case workflowFailing(TaskID, by: TaskID, at: Timestamp)
-    /// All tasks of the workflow have finished. A failed workflow records its number of steps, which a retry checks
-    /// (see `TaskOwner+WorkflowRetry.swift`).
+    /// A workflow has finished. For a failed workflow, `steps` is its number of steps, which lets a retry verify that
+    /// none has been evicted.
     case workflowEnded(TaskID, TaskStatus, TaskFailure?, at: Timestamp, steps: UInt32 = 0)
-    /// The attempt's detached result is now stored on different nodes.
+    /// The file that holds the attempt's result is now stored on the given nodes.
     case resultMoved(TaskID, FencingToken, to: [StoreHolder])
     /// A webhook delivery task was created for the finished task. See `TaskOwner+Webhooks.swift`.
     indirect case callbackCreated(TaskID, Acceptance)
-    /// The payload or timing of a task without a lease was changed.
+    /// The payload or timing of a task was changed while no executor held the task.
     indirect case amended(TaskID, Amendment)
     /// The attempt suspended the task until `due` at the latest. See `TaskOwner+Suspension.swift`.
     indirect case suspended(TaskID, FencingToken, Suspension, due: Instant, at: Timestamp)
-    /// The owner stopped blocking a task, because its wait timed out, its group finished, or the workflow's steps have
-    /// all been restarted.
+    /// The owner unblocked a task, because the task's wait timed out or the step group that it waited for has finished.
+    /// For a workflow that is being retried, the event means that all its steps have been restarted.
     case released(TaskID, at: Timestamp)
 
     /// The task to which the event applies, or nil if it applies to none.
@@ -147,7 +150,8 @@ public enum LedgerEvent: Hashable, Sendable {
 public struct Acceptance: Hashable, Sendable {
     public var id: TaskID
     public var spec: TaskSpec
-    /// The submission time on the reading node's clock. The codec transfers the time as an age.
+    /// The submission time, on this process's clock. The time is encoded as an age, so each node converts it to its own
+    /// clock.
     public var enqueuedAt: Instant
     /// The earliest start time, or nil if the task may start immediately.
     public var due: Instant?
@@ -162,7 +166,7 @@ public struct Acceptance: Hashable, Sendable {
         self.expires = expires
     }
 
-    /// The binding that the acceptance creates, or nil if the task has no idempotency key.
+    /// The binding of the task's idempotency key to the task, or nil if the task has no idempotency key.
     var binding: KeyBinding? {
         guard let idempotency = spec.idempotency, let name = spec.keyName else { return nil }
         return KeyBinding(
@@ -174,11 +178,11 @@ public struct Acceptance: Hashable, Sendable {
 /// The permission for one executor to run a task under a fencing token.
 public struct Lease: Hashable, Sendable {
     public var token: FencingToken
-    /// A node with its generation, so that a restart invalidates the lease, or a worker with a random generation (see
-    /// `WorkerLease`).
+    /// The executor that holds the lease. For a node, the ID includes the process's generation, so a restart
+    /// invalidates the lease. For a worker, the generation is a random number (see `WorkerLease`).
     public var holder: NodeID
     public var at: Timestamp
-    /// Whether the attempt has started. A lease to one of the owner's own slots is started from the beginning.
+    /// Whether the attempt has started. Always true if the owner runs the task in one of its own slots.
     public var isStarted: Bool
     /// Milliseconds for which the lease stays valid without contact from the worker. Nil if a node holds the lease.
     public var workerLeaseMilliseconds: UInt32?

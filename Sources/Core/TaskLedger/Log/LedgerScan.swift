@@ -14,10 +14,12 @@ struct LedgerScan: Sendable {
 
     init(_ state: LedgerState) {
         end = state.tasks.newest
-        if end == nil { startKeyPhase(state) }
+        if end == nil { startScanningKeys(of: state) }
     }
 
-    private mutating func startKeyPhase(_ state: LedgerState) { shard = state.keys.count == 0 ? Limits.keyShards : 0 }
+    private mutating func startScanningKeys(of state: LedgerState) {
+        shard = state.keys.count == 0 ? Limits.keyShards : 0
+    }
 
     /// Returns the next records and keys, as many as fit `bound`.
     mutating func nextPart(of state: LedgerState, within bound: Bound) -> (records: [TaskRecord], keys: [KeyBinding]) {
@@ -26,11 +28,11 @@ struct LedgerScan: Sendable {
         var budget = bound.budget
         while shard == nil {
             if let record = state.tasks.firstRecord(after: task), let end, record.id <= end {
-                guard budget.reserve(record.cost) else { return (records, keys) }
+                guard budget.tryReserve(bytes: record.cost) else { return (records, keys) }
                 records.append(record)
                 task = record.id
             } else {
-                startKeyPhase(state)
+                startScanningKeys(of: state)
             }
         }
         while let currentShard = shard, currentShard < Limits.keyShards, !budget.isFull {

@@ -9,7 +9,7 @@ public struct LedgerState: Sendable {
     public private(set) var usage = LedgerUsage()
     public private(set) var queues = QueueTotals()
     public private(set) var evictions = EvictionHistory()
-    /// The number of tasks with a `replace` key that finished unsuccessfully, by ordering key.
+    /// For each ordering key, the number of unsuccessfully finished tasks that use the deduplication policy `replace`.
     private(set) var unsuccessfulReplacements: [String: Int] = [:]  // Bound: one entry per task.
 
     /// The number of tasks in each status, including evicted tasks.
@@ -24,8 +24,9 @@ public struct LedgerState: Sendable {
     public var liveCost: Int { usage.cost + keys.cost }
     private var lanes = OrderingLanes()
     /// The number of tasks in each shard that have an ordering key and have not completed.
-    private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: `Limits.keyShards`.
-    /// The task that became the first of its ordering lane through the last event, if any.
+    private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: one entry per key shard.
+    /// The task that the last applied event unblocked by making it the first of its ordering key. Nil if that event
+    /// unblocked no task.
     private(set) var lastUnblockedTask: TaskID?
 
     private var processing: Set<TaskID> = []  // Bound: one entry per task.
@@ -39,7 +40,7 @@ public struct LedgerState: Sendable {
 
     public init() {}
 
-    func nextUrgentTask(after mark: UrgentTaskKey?) -> UrgentTaskKey? {
+    func nextHighPriorityTask(after mark: UrgentTaskKey?) -> UrgentTaskKey? {
         urgent.position(after: mark).map { urgent[$0] }
     }
 
@@ -69,7 +70,7 @@ public struct LedgerState: Sendable {
     mutating func apply(_ entry: LedgerEntry) {
         defer { checkInvariants() }
         lastUnblockedTask = nil
-        lanes.advanceOrdinals(to: entry.position.sequence)
+        lanes.advanceOrdinals(toEntrySequence: entry.position.sequence)
         let event = entry.event
         switch event {
         case .accepted(let acceptance):
@@ -81,42 +82,43 @@ public struct LedgerState: Sendable {
         case .keysBound(let bindings):
             for binding in bindings { keys.bind(binding, at: nil) }
         case .callbackCreated(let id, let acceptance):
-            applyEvent(to: id, event)
-            // Accept the delivery even if the finished task is missing, which can happen during a full copy.
+            applyToTask(id, event: event)
+            // Accept the webhook delivery task even if the finished task is missing, which can happen during a full
+            // copy.
             if !contains(acceptance.id) { addAcceptedTask(acceptance) }
         case .amended(let id, let amendment):
-            applyEvent(to: id, event)
+            applyToTask(id, event: event)
             if let binding = amendment.binding { keys.bind(binding, at: nil) }
         case .evicted(let id):
             guard let record = tasks.remove(id, if: { $0.status.isFinal }) else { return }
             removeFromTotals(record)
-            evictions.add(record)
+            evictions.recordEviction(of: record)
         default:
-            if let id = event.task { applyEvent(to: id, event) }
+            if let id = event.task { applyToTask(id, event: event) }
         }
     }
 
     private mutating func addAcceptedTask(_ acceptance: Acceptance) {
         var record = TaskRecord(acceptance)
         if let key = record.spec.orderingKey {
-            record.ordinal = lanes.append(record.id, to: key)
-            if !lanes.isFirstTask(record.id, forKey: key) { record.blockOnOrderingKey() }
+            record.ordinal = lanes.appendReturningOrdinal(record.id, orderingKey: key)
+            if !lanes.isFirstTask(record.id, forOrderingKey: key) { record.blockOnOrderingKey() }
         }
         addNewRecord(record)
         if let binding = acceptance.periodBinding { keys.bind(binding, at: nil) }
         if let binding = acceptance.binding { keys.bind(binding, at: acceptance.enqueuedAt) }
     }
 
-    /// Adds a restored record. An existing task is left unchanged, except that a workflow's trailer replaces its
-    /// header.
+    /// Adds a task record from a backup. An existing task is left unchanged, except that a workflow's final record (its
+    /// trailer) replaces the preliminary record from its header.
     private mutating func restore(_ exported: TaskRecord) {
         guard tasks.withRecord(exported.id, { $0.awaitsSteps }) != false else { return }
         if let header = tasks.remove(exported.id) { removeFromTotals(header) }
         var record = exported
         if let key = record.spec.orderingKey, !record.status.isFinal {
-            record.ordinal = lanes.append(record.id, to: key)
-            if lanes.isFirstTask(record.id, forKey: key) {
-                record.markFirstInOrderingLane()
+            record.ordinal = lanes.appendReturningOrdinal(record.id, orderingKey: key)
+            if lanes.isFirstTask(record.id, forOrderingKey: key) {
+                record.unblockFromOrderingKey()
             } else {
                 record.blockOnOrderingKey()
             }
@@ -124,11 +126,11 @@ public struct LedgerState: Sendable {
         addNewRecord(record)
     }
 
-    private mutating func applyEvent(to id: TaskID, _ event: LedgerEvent) {
+    private mutating func applyToTask(_ id: TaskID, event: LedgerEvent) {
         var key: String?
         var wasUnfinished = false
         var isUnfinished = false
-        update(id) { record in
+        modifyRecord(of: id) { record in
             wasUnfinished = !record.status.isFinal
             record.apply(event)
             isUnfinished = !record.status.isFinal
@@ -136,75 +138,78 @@ public struct LedgerState: Sendable {
         }
         guard let key, wasUnfinished != isUnfinished else { return }
         if isUnfinished {
-            let ordinal = lanes.append(id, to: key)
-            let isFirst = lanes.isFirstTask(id, forKey: key)
-            update(id) { record in
+            let ordinal = lanes.appendReturningOrdinal(id, orderingKey: key)
+            let isFirst = lanes.isFirstTask(id, forOrderingKey: key)
+            modifyRecord(of: id) { record in
                 record.ordinal = ordinal
                 if !isFirst { record.blockOnOrderingKey() }
             }
-        } else if let next = lanes.remove(id, from: key) {
-            update(next) { $0.markFirstInOrderingLane() }
+        } else if let next = lanes.removeReturningNewFirstTask(id, orderingKey: key) {
+            modifyRecord(of: next) { $0.unblockFromOrderingKey() }
             lastUnblockedTask = next
         }
     }
 
-    /// Returns whether the task is the first of its ordering lane, or has no ordering key.
-    func isFirstInLane(_ record: TaskRecord) -> Bool {
-        record.spec.orderingKey.map { lanes.isFirstTask(record.id, forKey: $0) } ?? true
+    /// Returns whether the task is the first unfinished task with its ordering key, or has no ordering key.
+    func isFirstForItsOrderingKey(_ record: TaskRecord) -> Bool {
+        record.spec.orderingKey.map { lanes.isFirstTask(record.id, forOrderingKey: $0) } ?? true
     }
 
     /// Returns the number of tasks with the same ordering key that are ahead of this task.
-    func laneTaskCount(aheadOf record: TaskRecord) -> Int {
-        record.spec.orderingKey.map { lanes.taskCount(aheadOf: record.id, forKey: $0) } ?? 0
+    func countOfSameKeyTasks(aheadOf record: TaskRecord) -> Int {
+        record.spec.orderingKey.map { lanes.taskCount(aheadOf: record.id, forOrderingKey: $0) } ?? 0
     }
 
     /// Returns the unfinished tasks with an ordering key, in order.
-    func taskIDs(withOrderingKey key: String) -> [TaskID] { lanes.tasks(of: key) }
+    func taskIDs(withOrderingKey key: String) -> [TaskID] { lanes.tasks(forOrderingKey: key) }
 
-    func firstTask(withOrderingKey key: String) -> TaskID? { lanes.firstTask(forKey: key) }
+    func firstTask(withOrderingKey key: String) -> TaskID? { lanes.firstTask(forOrderingKey: key) }
 
-    /// Visits each ordering key of a shard that has several tasks. See `OrderingLanes.forEachContendedLane`.
-    func forEachContendedLane(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
-        lanes.forEachContendedLane(inShard: shard, visit)
+    /// Calls `visit` for each ordering key of a shard that has more than one unfinished task, with the key, its first
+    /// few tasks and its task count. Returns the total number of ordering keys in the shard.
+    func forEachKeyWithWaitingTasks(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
+        lanes.forEachKeyWithWaitingTasks(inShard: shard, visit)
     }
 
-    func lastTask(withOrderingKey key: String) -> TaskID? { lanes.lastTask(forKey: key) }
+    func lastTask(withOrderingKey key: String) -> TaskID? { lanes.lastTask(forOrderingKey: key) }
 
     /// Returns whether the shard has no task with an ordering key that is unfinished or could be retried.
     func hasNoOrderedTasks(in shard: KeyShard) -> Bool { orderedTasksByShard[shard] == nil }
 
-    /// Unblocks the task if it is the first of its lane, and blocks it otherwise. A replica that was built from records
-    /// interleaved with entries may have this wrong.
-    mutating func repairLaneOrder(of id: TaskID) {
+    /// Unblocks the task if it is the first unfinished task with its ordering key, and blocks it otherwise. The blocked
+    /// state can be wrong in a replica that received new entries during a full copy.
+    mutating func repairOrderingKeyBlocking(of id: TaskID) {
         guard let record = tasks[id], record.spec.orderingKey != nil else { return }
-        let isFirst = isFirstInLane(record)
+        let isFirst = isFirstForItsOrderingKey(record)
         guard record.isBlockedByOrderingKey == isFirst, [.blocked, .pending, .scheduled].contains(record.status) else {
             return
         }
-        update(id) { if isFirst { $0.markFirstInOrderingLane() } else { $0.blockOnOrderingKey() } }
+        modifyRecord(of: id) { if isFirst { $0.unblockFromOrderingKey() } else { $0.blockOnOrderingKey() } }
     }
 
-    mutating func pruneKeys(at now: Instant, upTo limit: Int) { keys.removeExpired(at: now, upTo: limit) }
+    mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) { keys.removeExpired(at: now, upTo: limit) }
 
     mutating func bindKey(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
 
     /// Mutates a record in place, without copying it, and updates the ledger's totals.
-    private mutating func update(_ id: TaskID, _ change: (inout TaskRecord) -> Void) {
-        let changed = tasks.update(id) { record in
+    private mutating func modifyRecord(of id: TaskID, _ change: (inout TaskRecord) -> Void) {
+        let changed = tasks.modifyRecord(of: id) { record in
             let before = TaskTotals(record)
             change(&record)
             return (before: before, after: TaskTotals(record), grouping: TaskGrouping(record))
         }
-        if let changed { updateTotals(id, changed.grouping, from: changed.before, to: changed.after) }
+        if let changed {
+            updateTotals(forTask: id, grouping: changed.grouping, from: changed.before, to: changed.after)
+        }
     }
 
-    /// Updates the counters and indexes for a changed task. `before` is nil for a new task, and `after` for a removed
-    /// task.
+    /// Updates the counters and indexes for a changed task. `before` is nil for a new task, and `after` is nil for a
+    /// removed task.
     private mutating func updateTotals(
-        _ id: TaskID, _ grouping: TaskGrouping, from before: TaskTotals?, to after: TaskTotals?
+        forTask id: TaskID, grouping: TaskGrouping, from before: TaskTotals?, to after: TaskTotals?
     ) {
         guard before != after else { return }
-        usage.update(from: before, to: after)
+        usage.applyTaskChange(from: before, to: after)
         if let key = grouping.orderingKey, before?.isOrdered ?? false != after?.isOrdered ?? false {
             let shard = KeyShard(of: key, in: .ordering)
             orderedTasksByShard[shard, default: 0] += after?.isOrdered ?? false ? 1 : -1
@@ -218,13 +223,15 @@ public struct LedgerState: Sendable {
             if let mark = before?.urgency { urgent.remove(mark) }
             if let mark = after?.urgency { urgent.insert(mark) }
         }
-        Self.updateMembership(id, in: &processing, before?.status == .processing, after?.status == .processing)
-        Self.updateMembership(
-            id, in: &detached, before.map { $0.fileBytes > 0 } ?? false, after.map { $0.fileBytes > 0 } ?? false)
-        if !grouping.isWorkflow { queues.update(id, in: grouping.queue, from: before, to: after) }
+        Self.updateSetMembership(
+            of: id, in: &processing, wasMember: before?.status == .processing, isMember: after?.status == .processing)
+        Self.updateSetMembership(
+            of: id, in: &detached, wasMember: before.map { $0.fileBytes > 0 } ?? false,
+            isMember: after.map { $0.fileBytes > 0 } ?? false)
+        if !grouping.isWorkflow { queues.applyTaskChange(of: id, inQueue: grouping.queue, from: before, to: after) }
     }
 
-    private static func updateMembership(_ id: TaskID, in set: inout Set<TaskID>, _ wasMember: Bool, _ isMember: Bool) {
+    private static func updateSetMembership(of id: TaskID, in set: inout Set<TaskID>, wasMember: Bool, isMember: Bool) {
         guard wasMember != isMember else { return }
         if isMember { set.insert(id) } else { set.remove(id) }
     }
@@ -233,10 +240,12 @@ public struct LedgerState: Sendable {
     mutating func insert(_ record: TaskRecord) {
         if let old = tasks.remove(record.id) {
             removeFromTotals(old)
-            if let key = old.spec.orderingKey, !old.status.isFinal { _ = lanes.remove(old.id, from: key) }
+            if let key = old.spec.orderingKey, !old.status.isFinal {
+                _ = lanes.removeReturningNewFirstTask(old.id, orderingKey: key)
+            }
         }
         if let key = record.spec.orderingKey, !record.status.isFinal {
-            lanes.insert(record.id, key, ordinal: record.ordinal)
+            lanes.insert(record.id, orderingKey: key, ordinal: record.ordinal)
         }
         addNewRecord(record)
         checkInvariants()
@@ -244,12 +253,12 @@ public struct LedgerState: Sendable {
 
     private mutating func addNewRecord(_ record: TaskRecord) {
         tasks.add(record)
-        updateTotals(record.id, TaskGrouping(record), from: nil, to: TaskTotals(record))
+        updateTotals(forTask: record.id, grouping: TaskGrouping(record), from: nil, to: TaskTotals(record))
     }
 
     private mutating func removeFromTotals(_ record: TaskRecord) {
-        updateTotals(record.id, TaskGrouping(record), from: TaskTotals(record), to: nil)
-        queues.removeIfEmpty(record.spec.queue)
+        updateTotals(forTask: record.id, grouping: TaskGrouping(record), from: TaskTotals(record), to: nil)
+        queues.removeCountersIfEmpty(ofQueue: record.spec.queue)
     }
 
     /// Checks that the incrementally maintained totals and indexes agree with the task table.
@@ -262,5 +271,5 @@ public struct LedgerState: Sendable {
         )
     }
 
-    mutating func markDue(_ id: TaskID) { update(id) { $0.markDue() } }
+    mutating func markDue(_ id: TaskID) { modifyRecord(of: id) { $0.markPendingIfScheduled() } }
 }

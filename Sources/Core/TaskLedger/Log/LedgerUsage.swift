@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-/// The number and approximate bytes of a ledger's tasks, by the retention limit or capacity limit that they count against.
+/// The number and approximate size of a ledger's tasks, split into the categories that have separate capacity or
+/// retention limits.
 public struct LedgerUsage: Sendable {
     /// The number of tasks of all kinds.
     private(set) var taskCount = 0
@@ -9,20 +10,20 @@ public struct LedgerUsage: Sendable {
     /// The number and approximate bytes of tasks without an outcome.
     public private(set) var unfinishedCount = 0
     public private(set) var unfinishedCost = 0
-    /// The number and approximate bytes of finished tasks, excluding dead letters and stored values.
+    /// The number and approximate bytes of finished tasks, excluding dead letters, signals and stored files.
     public private(set) var outcomeCount = 0
     public private(set) var outcomeCost = 0
     /// The number and approximate bytes of dead letters.
     public private(set) var deadLetterCount = 0
     public private(set) var deadLetterCost = 0
-    /// The space used by signals and files that have a value: bytes in the ledger, and the number and bytes of files on
-    /// disk.
+    /// The space that signals and stored files use: `cost` is their bytes in the ledger, and `files` and `fileBytes`
+    /// are the number and size of their files on disk.
     private(set) var storedValues = (cost: 0, files: 0, fileBytes: 0)
-    /// The total size of the detached results in bytes.
+    /// The total size in bytes of the results that are stored as files outside the ledger.
     private(set) var fileBytes = 0
 
-    /// Accounts for a changed task. `before` is nil for a new task, and `after` for a removed task.
-    mutating func update(from before: TaskTotals?, to after: TaskTotals?) {
+    /// Updates the totals for a changed task. `before` is nil for a new task, and `after` is nil for a removed task.
+    mutating func applyTaskChange(from before: TaskTotals?, to after: TaskTotals?) {
         if let before { add(before, sign: -1) }
         if let after { add(after, sign: 1) }
         invariant(

@@ -13,22 +13,22 @@ public struct SnapshotWriter: Sendable {
     public init() {}
 
     /// Discards the progress for a ledger whose replica the node has deleted.
-    public mutating func handleLedgerDropped(_ id: LedgerID) {
+    public mutating func discardProgress(ofDroppedLedger id: LedgerID) {
         startedLedgers.remove(id)
         if current?.ledger == id { current = nil }
     }
 
-    /// Returns the journal records of the next part, or nil if the snapshot is complete.
+    /// Returns the journal records of the snapshot's next part, or nil if the snapshot is complete.
     ///
     /// - Parameters:
     ///   - ledgers: The ledgers that the node currently holds, in ascending order.
-    ///   - copy: Returns the node's replica of a ledger.
+    ///   - replicaOfLedger: Returns the node's replica of a ledger.
     public mutating func nextRecords(
-        ledgers: [LedgerID], within bound: Bound, copy: (LedgerID) -> LedgerCopy?
+        ledgers: [LedgerID], within bound: Bound, replicaOfLedger: (LedgerID) -> LedgerCopy?
     ) -> [JournalRecord]? {
         var records: [JournalRecord] = []
         if current == nil {
-            guard let id = ledgers.first(where: { !startedLedgers.contains($0) }), let copy = copy(id) else {
+            guard let id = ledgers.first(where: { !startedLedgers.contains($0) }), let copy = replicaOfLedger(id) else {
                 return nil
             }
             startedLedgers.insert(id)
@@ -36,7 +36,7 @@ public struct SnapshotWriter: Sendable {
             records.append(.copyBegins(id, .snapshot, position: copy.last, seen: copy.highestTerm))
             records.append(.copyTail(id, .snapshot, copy.uncommitted))
         }
-        guard let (id, begun) = current, let copy = copy(id) else { return records }
+        guard let (id, begun) = current, let copy = replicaOfLedger(id) else { return records }
         var walk = begun
         let part = walk.nextPart(of: copy.state, within: bound)
         if !part.records.isEmpty { records.append(.copyRecords(id, .snapshot, part.records)) }

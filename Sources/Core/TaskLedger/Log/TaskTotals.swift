@@ -12,11 +12,11 @@ struct TaskTotals: Equatable {
     let kind: Kind
     let status: TaskStatus
     let cost: Int
-    /// The bytes that count against the task's queue. Zero once the task has finished.
+    /// The bytes that the task adds to its queue's size. Zero once the task has finished.
     let waitingCost: Int
-    /// Whether tasks with the same ordering key may still have to wait for this task.
+    /// Whether the task has an ordering key and has not completed, so that it may still run or be retried.
     let isOrdered: Bool
-    /// The size of the task's detached result in bytes, or 0 if it has none.
+    /// The size in bytes of the task's result file, or 0 if the result is not stored as a file.
     let fileBytes: Int
     let urgency: UrgentTaskKey?
     let isRetrying: Bool

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// An action that `TaskOwner` requires its driver to perform.
+/// An action that the caller of `TaskOwner` must perform.
 public enum OwnerEffect: Sendable {
     case replicate(ReplicationEffect)
     /// All entries of this request are committed.
@@ -10,21 +10,23 @@ public enum OwnerEffect: Sendable {
     case unconfirmed(request: UInt64)
     /// Run the task in the local slot that was reserved for it.
     case start(Assignment)
-    /// Send these assignments to a thief. If the thief does not respond, call `handleGrantFailure`.
+    /// Send these assignments to the node that is stealing work. If that node does not respond, call
+    /// `markLeasesUnverified`.
     case grant([Assignment], to: NodeID)
     /// Request that the executor stop the attempt.
     case stop(AttemptID, at: NodeID)
     /// Notify the executor that it may drop the reports of these attempts.
     case settled([AttemptID], for: NodeID)
-    /// A task's outcome is committed. Notify waiting clients and write the outcome to the registry.
+    /// A task's outcome is committed. Notify waiting clients and write the outcome to the Redis registry.
     indirect case ended(TaskRecord)
-    /// This node is no longer the ledger's primary. The copy's tail may have entries that no other node has.
+    /// This node is no longer the ledger's primary, and must keep the given copy as a replica. The copy's last entries
+    /// may exist on no other node.
     case deposed(LedgerCopy)
-    /// Send idempotency keys to the ledger that will own their shards, then call `handleShipmentResult`.
+    /// Send idempotency keys to the ledger that will own their shards, then pass the result to `finishKeyShipment`.
     case ship(KeyShipment)
     /// All keys of these shards are bound in their new ledgers, so a view may move the shards.
     case shardsShipped(LedgerID, Term, [ShardMove], view: UInt64)
-    /// The ledger's founder is gone and the ledger is empty, so a view may delete it.
+    /// The ledger is empty and the node for which it was created is gone, so a view may delete the ledger.
     case drained(LedgerID, Term, view: UInt64)
 }
 
@@ -35,12 +37,13 @@ enum CommitAction: Sendable {
     case grant([Assignment], NodeID)
     case settle(AttemptID, NodeID)
     case ended(TaskID)
-    /// All entries from before the shards were frozen are committed.
+    /// All entries written before the ledger stopped accepting keys for its moving shards are committed, so the keys
+    /// can be sent.
     case shardsFrozen(view: UInt64)
     /// An entry that changes which nodes must store the task's result is committed.
     case resultSettled(TaskID)
     /// All entries that this node inherited as the new primary are committed.
     case inherited
-    /// Evaluate the workflow again, because it has more work than fits in one step.
+    /// Evaluate the workflow again, because its remaining work did not fit in one turn of the event loop.
     case markDirty(TaskID)
 }

@@ -16,8 +16,8 @@ public struct DurabilityMark: Hashable, Sendable {
 /// The commit path: passes new entries to the journal and the replicas, handles their acknowledgements, and performs the
 /// actions that waited for a commit (rule R5).
 extension TaskOwner {
-    /// Removes and returns the records that must be journaled before they can commit. Call this once per turn, before
-    /// `flushToReplicas`.
+    /// Removes and returns the records that must be written to the journal before their entries can commit. Call this
+    /// once per turn of the event loop, before `flushToReplicas`.
     public mutating func takeUnwrittenJournalRecords() -> [JournalRecord] {
         var records = recordsOfLostLedgers
         recordsOfLostLedgers.removeAll()
@@ -46,7 +46,8 @@ extension TaskOwner {
         }
     }
 
-    /// Performs the actions whose entries are committed. Call this with `flushToReplicas` after handling any event.
+    /// Performs the actions that were waiting for entries that are now committed. Call this and `flushToReplicas` after
+    /// handling any event.
     public mutating func applyCommittedActions(into effects: inout [OwnerEffect]) {
         for index in ledgers.indices {
             for action in ledgers[index].primary.takeCommitted() {
@@ -56,8 +57,8 @@ extension TaskOwner {
                     slots.endReservation()
                     effects.append(.start(assignment))
                 case .grant(let assignments, let thief): effects.append(.grant(assignments, to: thief))
-                case .shardsFrozen(let view): ledgers[index].handleShardsFrozen(view: view)
-                case .resultSettled(let id): resultFiles.markSettled(id)
+                case .shardsFrozen(let view): ledgers[index].startSendingKeysOfFrozenShards(viewNumber: view)
+                case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
                 case .inherited: ledgers[index].recovery.markInheritedEntriesCommitted()
                 case .markDirty(let root): dirtyWorkflows.insert(root)
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
@@ -66,13 +67,13 @@ extension TaskOwner {
                     // A client may have retried the task by now.
                     guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
                     effects.append(.ended(record))
-                    parents.handleLocalOutcome(id)
-                    if record.spec.workflow != nil { handleWorkflowTaskOutcome(record, in: index) }
-                    queueCallback(of: record)
+                    parents.pollImmediatelyIfAwaited(id)
+                    if record.spec.workflow != nil { recordWorkflowTaskOutcome(record, inLedgerAt: index) }
+                    queueWebhookIfNeeded(for: record)
                     if record.spec.hasExtendedFields {
-                        ledgers[index].updateUniqueKey(afterOutcomeOf: record, limits: settings.retention)
+                        ledgers[index].updateUniqueKeyBindings(afterOutcomeOf: record, limits: settings.retention)
                     }
-                    if !settings.hasRegistry { handleOutcomeStored(id, under: record.resultToken) }
+                    if !settings.hasRegistry { markOutcomeStoredInRegistry(of: id, token: record.resultToken) }
                 }
             }
         }
@@ -89,39 +90,42 @@ extension TaskOwner {
 
     /// Sends new entries to the replicas. Call this once at the end of each turn of the event loop.
     ///
-    /// - Parameter copies: Whether to also send one chunk of a full copy.
+    /// - Parameter includingFullCopyChunk: Whether to also send one chunk to a replica that is receiving a full copy.
     public mutating func flushToReplicas(
-        isLinked: (NodeName) -> Bool, copies: Bool = true, into effects: inout [OwnerEffect]
+        isLinked: (NodeName) -> Bool, includingFullCopyChunk: Bool = true, into effects: inout [OwnerEffect]
     ) {
         var replication: [ReplicationEffect] = []
-        var parts = copies ? 1 : 0
+        var parts = includingFullCopyChunk ? 1 : 0
         for index in ledgers.indices {
-            ledgers[index].primary.replicateNewEntries(isLinked: isLinked, parts: &parts, into: &replication)
+            ledgers[index].primary.replicateNewEntries(
+                isConnected: isLinked, copyChunkBudget: &parts, into: &replication)
         }
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
     }
 
-    public mutating func handle(
-        _ reply: ReplicaReply, of ledger: LedgerID, from name: NodeName, epoch: UInt32, at now: Instant,
+    public mutating func handleReplicaReply(
+        _ reply: ReplicaReply, of ledger: LedgerID, fromReplica name: NodeName, epoch: UInt32, at now: Instant,
         into effects: inout [OwnerEffect]
     ) {
         guard let index = ledgerIndex(of: ledger) else { return }
         var replication: [ReplicationEffect] = []
-        let action = ledgers[index].primary.handle(reply, from: name, epoch: epoch, at: now, into: &replication)
+        let action = ledgers[index].primary.handleReply(reply, from: name, epoch: epoch, at: now, into: &replication)
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
         switch action {
         case .none: break
         case .adopt(let tail): adoptDivergedEntries(tail, into: ledger, at: now, effects: &effects)
-        case .sealed: stepDown(ledger, into: &effects)
+        case .sealed: stepDown(asPrimaryOf: ledger, into: &effects)
         }
     }
 
-    public mutating func handleRequestFailure(of ledger: LedgerID, to name: NodeName, epoch: UInt32, at now: Instant) {
+    public mutating func handleReplicationRequestFailure(
+        of ledger: LedgerID, toReplica name: NodeName, epoch: UInt32, at now: Instant
+    ) {
         guard let index = ledgerIndex(of: ledger) else { return }
         ledgers[index].primary.handleRequestFailure(to: name, epoch: epoch, at: now)
     }
 
-    public mutating func handleLinkDown(_ name: NodeName, at now: Instant) {
+    public mutating func handleLinkDown(toReplica name: NodeName, at now: Instant) {
         for index in ledgers.indices { ledgers[index].primary.handleLinkDown(name, at: now) }
     }
 }

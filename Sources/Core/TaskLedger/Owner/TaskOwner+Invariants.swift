@@ -62,7 +62,7 @@ extension TaskOwner {
         if unfenced != scheduler.readyCountByQueue {
             return "readyCountByQueue is \(scheduler.readyCountByQueue), but a recount gives \(unfenced)"
         }
-        let pending = unfenced.reduce(0) { $0 + (scheduler.ready.isBlocked($1.key) ? 0 : $1.value) }
+        let pending = unfenced.reduce(0) { $0 + (scheduler.ready.isBlocked(queue: $1.key) ? 0 : $1.value) }
         if pending != readyCount { return "readyCount is \(readyCount), but a recount gives \(pending)" }
         if let violation = readyQueueViolation() ?? typeGateViolation() { return violation }
         for attempt in leases.unverified.values where lease(of: attempt) == nil {
@@ -71,11 +71,12 @@ extension TaskOwner {
         return slots.reserved < 0 ? "\(slots.reserved) slots are reserved" : nil
     }
 
-    /// Checks that each timer is unique and still has a reason.
+    /// Checks that no timer is set twice, and that each timer corresponds to a deadline of its task. Returns a
+    /// description of the first violation, or nil.
     private func timerViolation(in owned: OwnedLedger) -> String? {
         let timers = Set(owned.timers.map { "\($0.id) \($0.at)" })
         if timers.count != owned.timers.count { return "a timer is set twice" }
-        // Include the fencing delays of tasks that were evicted in the meantime.
+        // Include the timers of revoked leases, which remain even if their tasks have been evicted.
         var reasons = Set(leases.revoked.map { "\($0.key) \($0.value)" })
         for record in owned.primary.state.tasks where !owned.recovery.awaitsScan(record) {
             var times = [leases.workers[record.id]?.timer]
@@ -86,27 +87,28 @@ extension TaskOwner {
         return timers.subtracting(reasons).min().map { "the timer \($0) has no deadline" }
     }
 
-    /// Checks that the ready queue holds exactly the ready tasks, and no stale item.
+    /// Checks that the ready queue holds exactly the ready tasks. Returns a description of the first violation, or nil.
     private func readyQueueViolation() -> String? {
         let queued = ledgers.reduce(0) { $0 + $1.readyCountByQueue.values.reduce(0, +) }
         if queued != scheduler.ready.count {
             return "the ready queue records \(scheduler.ready.count) tasks, but a recount gives \(queued)"
         }
         var remaining = scheduler.ready
-        for type in scheduler.gates.byType.keys { remaining.setTypeBlocked(false, type) }
+        for type in scheduler.gates.byType.keys { remaining.setBlocked(false, taskType: type) }
         var count = 0
-        while let item = remaining.popTaskOfLocalType(in: []) {
+        while let item = remaining.popTaskOfLocalType(inQueues: []) {
             guard readyTask(for: item) != nil else { return "\(item.id) is queued, but is not ready" }
             count += 1
         }
-        while let item = remaining.popTaskOfNonLocalType(in: [], where: { _ in true }) {
+        while let item = remaining.popTaskOfNonLocalType(inQueues: [], where: { _ in true }) {
             guard readyTask(for: item) != nil else { return "\(item.id) is queued for other nodes, but is not ready" }
             count += 1
         }
         return count == readyCount ? nil : "the ready queue records \(count) tasks, but a recount gives \(readyCount)"
     }
 
-    /// Checks that each type gate lists exactly the running tasks of its type.
+    /// Checks that the running tasks recorded for each limited task type match the ledgers. Returns a description of
+    /// the first violation, or nil.
     private func typeGateViolation() -> String? {
         for (type, gate) in scheduler.gates.byType {
             var running: [TaskID: LedgerID] = [:]

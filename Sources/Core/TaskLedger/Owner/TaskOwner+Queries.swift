@@ -2,7 +2,8 @@ public import ApusPrimitives
 
 /// Read-only queries about the tasks and ledgers that this node owns.
 extension TaskOwner {
-    /// Searches and statistics over all ledgers. Use the value immediately, and do not store it.
+    /// A read-only view for searches and statistics over all ledgers. Do not store the value, because the owner's next
+    /// change would then have to copy the ledgers' buffers.
     public var inspector: LedgerInspector {
         LedgerInspector(
             ledgers: ledgers, settings: settings, counters: meters.counters, uncommittedOutcomes: uncommittedOutcomes)
@@ -38,13 +39,13 @@ extension TaskOwner {
     /// The approximate size of all tasks and keys in bytes.
     public var liveCost: Int { ledgers.reduce(0) { $0 + $1.primary.state.liveCost } }
 
-    /// Returns this node's copy of a ledger for which it is the primary.
+    /// Returns this node's copy of a ledger, or nil if this node is not the ledger's primary.
     public func ledgerCopy(of ledger: LedgerID) -> LedgerCopy? {
         ledgerIndex(of: ledger).map { ledgers[$0].primary.copy }
     }
 
-    /// Returns the state of a ledger for which this node is the primary, for use by invariant checkers.
-    public func servedLedger(_ ledger: LedgerID) -> ServedLedger? {
+    /// Returns a ledger's state for invariant checks, or nil if this node is not the ledger's primary.
+    public func primaryState(of ledger: LedgerID) -> ServedLedger? {
         ledgerIndex(of: ledger).map { index in
             let primary = ledgers[index].primary
             var served = ServedLedger(copy: primary.copy, term: primary.term, committed: primary.committed)
@@ -60,7 +61,7 @@ extension TaskOwner {
         uncommittedOutcomes.contains(attempt.id) && task(attempt.id)?.finalToken == attempt.token
     }
 
-    /// The number of outcomes that are not written to the registry yet.
+    /// The number of outcomes that are not written to the Redis registry yet.
     public var unwrittenCount: Int { ledgers.reduce(0) { $0 + $1.retention.unwrittenCount } }
 
     /// Returns a ledger's backup replicas, or an empty array if this node is not its primary.
@@ -78,7 +79,7 @@ extension TaskOwner {
     }
 }
 
-/// A ledger as its primary sees it.
+/// A snapshot of a ledger's state on its primary, for invariant checks.
 public struct ServedLedger: Sendable {
     public var copy: LedgerCopy
     public var term: Term

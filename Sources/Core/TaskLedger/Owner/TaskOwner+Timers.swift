@@ -6,7 +6,7 @@ public import ApusPrimitives
 /// which may be a year later. Timers belong to their ledger and are dropped with it.
 extension TaskOwner {
     /// Removes a task's timer, unless another deadline of the task falls at the same time.
-    mutating func removeTimer(at time: Instant, for id: TaskID, in index: Int) {
+    mutating func removeTimer(at time: Instant, for id: TaskID, inLedgerAt index: Int) {
         guard !leases.needsTimer(at: time, for: id) else { return }
         if let record = ledgers[index].primary.state[id], !record.status.isFinal,
             record.expires == time || record.due == time || record.waitDeadline == time
@@ -16,7 +16,8 @@ extension TaskOwner {
         ledgers[index].removeTimer(at: time, for: id)
     }
 
-    /// The time of the next timer, end of a fencing delay or end of a circuit breaker's cooldown. Nil if there is none.
+    /// The time at which `fireDueTimers` must next be called: the earliest task timer, end of a wait after a failover,
+    /// or end of a circuit breaker's cooldown. Nil if there is none.
     public var nextTimerDeadline: Instant? {
         let nextTimer = ledgers.lazy.compactMap(\.timers.first?.at).min()
         return [nextTimer, nextFencingDelayEnd, scheduler.gates.nextCooldownEnd].compactMap { $0 }.min()
@@ -28,7 +29,7 @@ extension TaskOwner {
     /// Handles at most `tasksPerStep` timers. If more are due, `nextTimerDeadline` stays in the past.
     public mutating func fireDueTimers(at now: Instant, timestamp: Timestamp) {
         endElapsedFencingDelays(at: now)
-        scheduler.endExpiredCooldowns(at: now)
+        scheduler.endExpiredBreakerCooldowns(at: now)
         var remaining = settings.tasksPerStep
         for index in ledgers.indices {
             while remaining > 0, let timer = ledgers[index].popDueTimer(at: now) {
@@ -37,31 +38,33 @@ extension TaskOwner {
                     leases.revoked[timer.id] = nil
                     continue
                 }
-                handleTimer(for: record, in: index, at: now, timestamp: timestamp)
+                applyDueDeadlines(of: record, inLedgerAt: index, at: now, timestamp: timestamp)
             }
         }
     }
 
-    private mutating func handleTimer(for record: TaskRecord, in index: Int, at now: Instant, timestamp: Timestamp) {
+    private mutating func applyDueDeadlines(
+        of record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
+    ) {
         if record.status == .processing {
-            return checkWorkerLease(of: record, in: index, at: now, timestamp: timestamp)
+            return enforceWorkerLeaseDeadlines(of: record, inLedgerAt: index, at: now, timestamp: timestamp)
         }
         let hasFenceEnded = leases.revoked[record.id].map { $0 <= now } ?? false
         let isExpired = record.expires.map { $0 <= now } ?? false
         if isExpired, record.status == .pending || record.status == .scheduled || record.status == .blocked {
-            cancelOrExpire(record, as: .expired, in: index, timestamp)
+            cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
         }
-        // Clear the fence only after the expiry: a fenced task was never counted as ready, so its expiry must not
-        // decrement the count.
+        // Remove the entry in `revoked` only after handling the expiry. A task with that entry was never counted as
+        // ready, and the entry keeps its expiry from decrementing the ready count.
         if hasFenceEnded { leases.revoked[record.id] = nil }
         guard ledgers[index].primary.state.status(of: record.id) == record.status else { return }
         if record.status == .scheduled, record.due.map({ $0 <= now }) ?? true {
-            ledgers[index].primary.markDue(record.id)
-            if let due = ledgers[index].primary.state[record.id] { addToReadyQueue(due, in: index) }
+            ledgers[index].primary.markScheduledTaskDue(record.id)
+            if let due = ledgers[index].primary.state[record.id] { addToReadyQueue(due, inLedgerAt: index) }
         } else if hasFenceEnded, record.status == .pending {
-            addToReadyQueue(record, in: index)
+            addToReadyQueue(record, inLedgerAt: index)
         } else if record.status == .blocked {
-            handleBlockedTaskTimer(record, in: index, at: now, timestamp: timestamp)
+            handleBlockedTaskTimer(record, inLedgerAt: index, at: now, timestamp: timestamp)
         }
     }
 }

@@ -29,16 +29,16 @@ public import ApusPrimitives
 /// | `inspector` | no state of its own: searches and statistics over all ledgers |
 ///
 /// A task passes through `submit`, then `startReadyTasks`, `grantTasks` or `leaseTasks`, and then `receive` for its
-/// outcome. Each of these calls `record`, which appends the entry and updates the parts. `TaskOwner+Commit.swift`
+/// outcome. Each of these calls `appendEvent`, which appends the entry and updates the parts. `TaskOwner+Commit.swift`
 /// performs the effects once the entry is committed.
 ///
-/// Size: every feature (submission, execution, workflows, failover, retention and so on) decides by calling `record`,
-/// which updates the ledger, the scheduler, the leases and the timers together. A feature in a type of its own would
-/// need the whole owner as an `inout` argument, so each is an extension in its own file instead. State and logic that
-/// need only one part belong to that part's type.
+/// Size: every feature (submission, execution, workflows, failover, retention and so on) decides by calling
+/// `appendEvent`, which updates the ledger, the scheduler, the leases and the timers together. A feature in a type of
+/// its own would need the whole owner as an `inout` argument, so each is an extension in its own file instead. State
+/// and logic that need only one part belong to that part's type.
 public struct TaskOwner: ~Copyable, Sendable {
-    /// Never read. An existential makes the compiler pass `self` by address, and its move-only checker then takes a
-    /// fraction of the time that it needs for a large value in registers: this saves 9 s of every build.
+    /// An unused property that only shortens compile time. Its existential type makes the compiler pass `self` by
+    /// address instead of in registers, which speeds up the move-only checker and saves 9 s per build.
     private let addressOnlyMarker: (any Sendable)? = nil
 
     public struct Settings: Sendable {
@@ -47,12 +47,13 @@ public struct TaskOwner: ~Copyable, Sendable {
         public var maxQueued: Int
         /// The approximate bytes of unfinished tasks at which submissions are rejected.
         public var maxQueuedBytes: Int
-        /// Whether outcomes are written to a registry, which lets the ledger evict them early.
+        /// Whether outcomes are written to a Redis registry, which lets the ledger evict them early.
         public var hasRegistry: Bool
         /// The approximate bytes of one ledger's idempotency keys at which tasks with new keys are rejected.
         public var maxKeyBytes: Int
         public var retention = Retention()
-        /// The maximum number of tasks that one step processes, so that the event loop stays responsive.
+        /// The maximum number of tasks that a long-running operation processes at a time, so that the event loop stays
+        /// responsive.
         public var tasksPerStep = Limits.tasksPerStep
         /// The task types that this node can run. Nil means all.
         public var taskTypes: Set<String>?  // Bound: one entry per handler.
@@ -77,7 +78,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         public var deadLettersEvicted: UInt64 = 0
         /// The number of tasks that have finished with any status.
         public var ended: UInt64 = 0
-        /// The number of outcomes evicted before their `result_ttl` and not stored in the registry.
+        /// The number of outcomes that were evicted before their `result_ttl` expired and without being stored in the
+        /// Redis registry.
         public var outcomesEvictedEarly: UInt64 = 0
     }
 
@@ -99,14 +101,16 @@ public struct TaskOwner: ~Copyable, Sendable {
     var meters = OwnerMeters()
     var parents = ParentTracker()
     var signals = SignalTracker()
-    /// Whether every member can read the entries that a workflow retry writes.
+    /// Whether workflows may be retried. False while any member runs an older release that cannot read the ledger
+    /// entries of a workflow retry.
     public var mayRetryWorkflows = true
     /// Workflows that have changed and must be evaluated again.
     var dirtyWorkflows: Set<TaskID> = []  // Bound: one entry per workflow.
     /// Finished tasks whose webhook delivery is not created yet. See `TaskOwner+Webhooks.swift`.
     var pendingCallbacks: Set<TaskID> = []  // Bound: one entry per finished task with a callback.
     var slots: SlotCounter
-    /// Whether the node starts and grants no tasks, because it is draining or has no permit.
+    /// Whether the node has stopped starting and granting tasks, because it is draining or has lost its permit to start
+    /// tasks.
     public var isPaused = false
     var leases = LeaseTracker()
     var generator: SeededGenerator
@@ -116,7 +120,7 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// Tasks whose outcome is not visible to clients yet.
     var uncommittedOutcomes: Set<TaskID> = []  // Bound: one entry per uncommitted ledger entry.
     var resultFiles = ResultFileTracker()
-    /// Unwritten journal records of ledgers for which this node is no longer the primary.
+    /// Journal records that still have to be written for ledgers of which this node is no longer the primary.
     var recordsOfLostLedgers: [JournalRecord] = []
 
     public init(me: NodeID, settings: Settings, seed: UInt64) {
@@ -128,7 +132,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         ids = TaskIDGenerator(seed: generator.next())
     }
 
-    /// The number of tasks that could start on any executor, excluding tasks of blocked queues.
+    /// The number of tasks that are ready to start on some executor, excluding tasks in queues that are paused or
+    /// throttled.
     public var readyCount: Int { scheduler.readyCount }
 
     /// The approximate number of ready tasks that could start on this node.
@@ -147,9 +152,9 @@ public struct TaskOwner: ~Copyable, Sendable {
     func ledgerIndex(of id: TaskID) -> Int? { ledgers.findTask(id) { _ in () }?.index }
 
     /// Appends an event to a ledger, and updates the derived state: the ready queue, timers and counters.
-    mutating func appendEvent(_ event: LedgerEvent, in index: Int, then action: CommitAction? = nil) {
+    mutating func appendEvent(_ event: LedgerEvent, inLedgerAt index: Int, afterCommit action: CommitAction? = nil) {
         guard let id = event.task else { return ledgers[index].primary.append(event, then: action) }
-        ensureRecovered(id, in: index)
+        recoverTaskIfNotYetScanned(id, inLedgerAt: index)
         let before = ledgers[index].primary.state.tasks.withRecord(id) {
             (
                 status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow, waitDeadline: $0.waitDeadline,
@@ -157,112 +162,124 @@ public struct TaskOwner: ~Copyable, Sendable {
             )
         }
         if case .leased = event {
-            invariant(before?.status == .pending && !isFenced(id, in: index), "only a ready task is leased")
+            invariant(before?.status == .pending && !isFenced(id, inLedgerAt: index), "only a ready task is leased")
         }
         if let time = before?.retainedUntil {
             switch event {
-            case .evicted, .retried: ledgers[index].retention.expirations.remove(id, at: time)
+            case .evicted, .retried: ledgers[index].retention.expirations.remove(id, expiringAt: time)
             default: break
             }
         }
-        if case .evicted = event, let root = before?.root { ledgers[index].removeFromWorkflowIndex(id, root: root) }
+        if case .evicted = event, let root = before?.root {
+            ledgers[index].removeFromWorkflowIndex(id, workflowID: root)
+        }
         let wasDetached = ledgers[index].primary.state.detached.contains(id)
-        let queued = before?.status == .pending ? queuedItem(id, event, in: index) : nil
+        let queued =
+            before?.status == .pending ? readyQueueItemToRemove(for: id, onEvent: event, inLedgerAt: index) : nil
         ledgers[index].primary.append(event)
         if let queued, ledgers[index].primary.state.status(of: id) != .pending {
             scheduler.ready.remove(queued)
         }
-        if let action { ledgers[index].deferUntilVisible(action) }
+        if let action { ledgers[index].deferUntilVisibleToClients(action) }
         let isDetached = ledgers[index].primary.state.detached.contains(id)
         if wasDetached || isDetached { resultFiles.incrementChangeCount() }
-        if wasDetached, !isDetached { ledgers[index].retention.removeFile(id) }
-        if event.releasesResultHolders(wasDetached: wasDetached) {
-            resultFiles.markUnsettled(id)
+        if wasDetached, !isDetached { ledgers[index].retention.removeFromEvictableFiles(id) }
+        if event.mayMakeResultFileObsolete(hadResultFile: wasDetached) {
+            resultFiles.addUncommittedChange(for: id)
             ledgers[index].primary.whenCommitted(.resultSettled(id))
         }
         if case .ended(let id) = action { uncommittedOutcomes.insert(id) }
         if case .evicted = event { return }
         guard let record = ledgers[index].primary.state[id] else { return }
-        if let due = before?.due, due != record.due { removeTimer(at: due, for: id, in: index) }
-        if let end = before?.waitDeadline, end != record.waitDeadline { removeTimer(at: end, for: id, in: index) }
+        if let due = before?.due, due != record.due { removeTimer(at: due, for: id, inLedgerAt: index) }
+        if let end = before?.waitDeadline, end != record.waitDeadline {
+            removeTimer(at: end, for: id, inLedgerAt: index)
+        }
         let unblocked = ledgers[index].primary.state.lastUnblockedTask
-        updateDerivedState(for: record, previousStatus: before?.status, in: index)
+        updateDerivedState(for: record, previousStatus: before?.status, inLedgerAt: index)
         if let unblocked, let next = ledgers[index].primary.state[unblocked], !ledgers[index].recovery.awaitsScan(next)
         {
-            updateDerivedState(for: next, previousStatus: .blocked, in: index)
+            updateDerivedState(for: next, previousStatus: .blocked, inLedgerAt: index)
         }
     }
 
-    /// Records an amendment, and updates the task's timers.
-    mutating func amendTask(_ id: TaskID, _ change: Amendment, in index: Int) {
+    /// Appends a ledger entry that changes a waiting task's payload or timing, and updates the task's timers.
+    mutating func amendTask(_ id: TaskID, _ change: Amendment, inLedgerAt index: Int) {
         let before = ledgers[index].primary.state[id]?.expires
-        appendEvent(.amended(id, change), in: index)
+        appendEvent(.amended(id, change), inLedgerAt: index)
         guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
-        if let before, before != record.expires { removeTimer(at: before, for: id, in: index) }
+        if let before, before != record.expires { removeTimer(at: before, for: id, inLedgerAt: index) }
         if let expires = record.expires { ledgers[index].setTimer(at: expires, for: id) }
         if record.status == .scheduled, let due = record.due { ledgers[index].setTimer(at: due, for: id) }
     }
 
-    /// Returns the ready queue item of a pending task. Returns nil if the task is fenced, or is being leased and so was
-    /// already removed.
-    private func queuedItem(_ id: TaskID, _ event: LedgerEvent, in index: Int) -> ReadyQueue.Item? {
+    /// Returns the ready queue item that must be removed if `event` ends a task's pending state. Returns nil if the
+    /// task is not in the ready queue, because it is being leased or its revoked lease still blocks it.
+    private func readyQueueItemToRemove(for id: TaskID, onEvent event: LedgerEvent, inLedgerAt index: Int) -> ReadyQueue
+        .Item?
+    {
         if case .leased = event { return nil }
         guard leases.revoked[id] == nil, let record = ledgers[index].primary.state[id] else { return nil }
-        return readyItem(for: record, in: ledgers[index].primary.id)
+        return readyQueueItem(for: record, in: ledgers[index].primary.id)
     }
 
     /// Updates the ready queue, timers, indexes and counters after a task has changed its status.
-    mutating func updateDerivedState(for record: TaskRecord, previousStatus before: TaskStatus?, in index: Int) {
+    mutating func updateDerivedState(for record: TaskRecord, previousStatus before: TaskStatus?, inLedgerAt index: Int)
+    {
         let after = record.status
         guard before != after else { return }
         if !scheduler.gates.isEmpty, before == .processing || after == .processing {
-            scheduler.updateRunningTasksOfType(for: record, in: ledgers[index].primary.id)
+            scheduler.recordLeaseChangeForTypeLimits(of: record, in: ledgers[index].primary.id)
         }
         if record.spec.workflow != nil, after != .processing || record.spec.group != nil {
-            indexWorkflowTask(record, in: index)
+            addToWorkflowIndex(record, inLedgerAt: index)
         }
-        if before == .pending { decrementReadyCount(for: record, in: index) }
+        if before == .pending { decrementReadyCount(for: record, inLedgerAt: index) }
         if before == .processing {
-            if let timer = leases.removeLease(record.id) { removeTimer(at: timer, for: record.id, in: index) }
-            scheduler.handleLeaseEnd(of: record.spec.queue)
+            if let timer = leases.removeLeaseReturningTimer(of: record.id) {
+                removeTimer(at: timer, for: record.id, inLedgerAt: index)
+            }
+            scheduler.scheduleLeaseCountReport(forQueue: record.spec.queue)
         }
         switch after {
         case .pending:
-            addToReadyQueue(record, in: index)
+            addToReadyQueue(record, inLedgerAt: index)
         case .scheduled:
             if let due = record.due { ledgers[index].setTimer(at: due, for: record.id) }
         case .blocked:
-            trackBlockedTask(record, in: index)
+            trackBlockedTask(record, inLedgerAt: index)
         case .processing:
             break
         case .completed, .failed, .cancelled, .expired:
             meters.recordOutcome(of: record)
-            if let expires = record.expires { removeTimer(at: expires, for: record.id, in: index) }
+            if let expires = record.expires { removeTimer(at: expires, for: record.id, inLedgerAt: index) }
             ledgers[index].retention.addOutcome(of: record)
         }
-        // Set the timer again when a lease ends: the task may have expired while it ran, and no executor may be
-        // available to notice that.
+        // Also set the expiry timer when a lease ends. The expiry time may have passed during the attempt, and without
+        // a timer the task would expire only when an executor tries to start it.
         if before?.isFinal != false || before == .processing, !after.isFinal, let expires = record.expires {
             ledgers[index].setTimer(at: expires, for: record.id)
         }
     }
 
-    func readyItem(for record: TaskRecord, in ledger: LedgerID) -> ReadyQueue.Item {
+    func readyQueueItem(for record: TaskRecord, in ledger: LedgerID) -> ReadyQueue.Item {
         ReadyQueue.Item(
             id: record.id, ledger: ledger, priority: record.spec.priority, enqueuedAt: record.enqueuedAt,
             ticket: readyQueueTicket(of: record), queue: record.spec.queue, fairnessKey: record.spec.fairnessKey ?? "",
             type: record.spec.type)
     }
 
-    /// Returns a value that differs each time the task is enqueued.
+    /// Returns a value that changes each time the task is enqueued, and so identifies stale ready queue items.
     private func readyQueueTicket(of record: TaskRecord) -> ReadyQueue.Ticket {
         ReadyQueue.Ticket(run: record.run, attempts: record.attempts, changes: record.changes)
     }
 
-    /// Returns the task of a ready queue item, or nil if the task is no longer ready or was enqueued again since.
+    /// Returns the ledger index and record of a ready queue item's task. Returns nil if the item is stale, because the
+    /// task is no longer ready or has been enqueued again.
     func readyTask(for item: ReadyQueue.Item) -> (index: Int, record: TaskRecord)? {
         guard let index = ledgerIndex(of: item.ledger), let record = ledgers[index].primary.state[item.id],
-            record.status == .pending, readyQueueTicket(of: record) == item.ticket, !isFenced(item.id, in: index)
+            record.status == .pending, readyQueueTicket(of: record) == item.ticket,
+            !isFenced(item.id, inLedgerAt: index)
         else { return nil }
         return (index, record)
     }

@@ -1,22 +1,23 @@
 import ApusPrimitives
 
-/// A weighted fair scheduler for participants such as queues or fairness keys, each identified by a cell index.
+/// A weighted fair scheduler for participants such as queues or fairness keys, each identified by an integer index.
 ///
 /// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996) with tasks of equal size. With equal weights
-/// it is round robin, as is deficit round robin for equal task costs. With unequal weights it spreads the starts more
-/// evenly than rounds would.
+/// it is round robin, like deficit round robin with equal task costs. With unequal weights it spreads the starts more
+/// evenly than serving in rounds would.
 ///
-/// Each participant has a *turn*, a virtual time. The participant with the smallest turn is next, and its turn then
-/// advances by its cost. Ties go to the participant that has waited longest. A new participant comes after all that are
-/// waiting in the current round, so leaving and rejoining gains nothing, and no state is kept for absent participants.
+/// Each participant has a *turn*, a virtual time. The participant with the smallest turn is served next, and its turn
+/// then advances by its cost. Ties go to the participant that has waited longest. A new participant comes after all
+/// that are waiting in the current round, so leaving and rejoining gains nothing, and no state is kept for absent
+/// participants.
 ///
 /// Consumers accept different task types, so each type has its own virtual clock, and turns are compared by their
 /// distance from that clock. A consumer advances the clocks of all types that it accepts, and does not affect other
 /// types.
 ///
-/// The scheduler also tracks each participant's oldest task, which decides between priorities.
+/// The scheduler also tracks each participant's oldest task, whose age `ReadyQueue` uses to choose between priorities.
 struct FairScheduler: Sendable {
-    /// Orders tasks by enqueue time, then by ID.
+    /// A sort key that orders tasks by enqueue time, then by ID.
     struct Age: Comparable, Sendable {
         var enqueuedAt: Instant
         var id: TaskID
@@ -29,7 +30,8 @@ struct FairScheduler: Sendable {
         static func < (a: Age, b: Age) -> Bool { (a.enqueuedAt, a.id) < (b.enqueuedAt, b.id) }
     }
 
-    /// A participant's virtual time, either on a type's clock or relative to that clock.
+    /// A participant's position in the service order, as a virtual time. The time is either absolute on a task type's
+    /// virtual clock, or relative to that clock.
     struct Turn: Comparable, Sendable {
         var at: Int64
         var order: Int64
@@ -43,29 +45,31 @@ struct FairScheduler: Sendable {
         var turns = IndexedHeap<Turn>()
         var ages = IndexedHeap<Age>()
 
-        func relativeTurn(_ turn: Turn) -> Turn { Turn(at: turn.at - now, order: turn.order) }
+        func turnRelativeToClock(_ turn: Turn) -> Turn { Turn(at: turn.at - now, order: turn.order) }
 
-        mutating func updateCell(_ cell: Int, oldest: Age, cost: Int64, order: Int64) {
-            if turns.key(of: cell) == nil { turns.set(cell, to: Turn(at: now + cost, order: order)) }
-            ages.set(cell, to: oldest)
+        mutating func upsertParticipant(_ participant: Int, oldestTaskAge: Age, turnCost: Int64, tieBreakOrder: Int64) {
+            if turns.key(ofCell: participant) == nil {
+                turns.setKey(ofCell: participant, to: Turn(at: now + turnCost, order: tieBreakOrder))
+            }
+            ages.setKey(ofCell: participant, to: oldestTaskAge)
         }
 
-        mutating func remove(_ cell: Int) {
-            turns.remove(cell)
-            ages.remove(cell)
+        mutating func removeParticipant(_ participant: Int) {
+            turns.remove(cell: participant)
+            ages.remove(cell: participant)
         }
 
-        mutating func chargeTurn(_ cell: Int, cost: Int64, after time: Int64, order: Int64) {
+        mutating func chargeTurn(to participant: Int, cost: Int64, advancingClockBy time: Int64, tieBreakOrder: Int64) {
             now += max(0, time)
-            guard let turn = turns.key(of: cell) else { return }
-            // A consumer with a narrow filter may take a task before its turn. The participant is not penalized for
-            // that.
-            turns.set(cell, to: Turn(at: min(turn.at, now) + cost, order: order))
+            guard let turn = turns.key(ofCell: participant) else { return }
+            // A consumer that accepts few task types may take a task before the participant's turn is due. Charging
+            // from the current time avoids penalizing the participant for that.
+            turns.setKey(ofCell: participant, to: Turn(at: min(turn.at, now) + cost, order: tieBreakOrder))
         }
 
-        mutating func refundTurn(_ cell: Int, cost: Int64, order: Int64) {
-            guard let turn = turns.key(of: cell) else { return }
-            turns.set(cell, to: Turn(at: turn.at - cost, order: order))
+        mutating func refundTurn(to participant: Int, cost: Int64, tieBreakOrder: Int64) {
+            guard let turn = turns.key(ofCell: participant) else { return }
+            turns.setKey(ofCell: participant, to: Turn(at: turn.at - cost, order: tieBreakOrder))
         }
     }
 
@@ -73,27 +77,30 @@ struct FairScheduler: Sendable {
     private var lastOrder: Int64 = 0
     private var firstOrder: Int64 = 0
 
-    /// The types of which any participant has a task.
+    /// The task types for which at least one participant has a ready task.
     var kinds: [ReadyQueue.Kind] { Array(schedules.keys) }
 
-    func nextCellToServe(forKinds kinds: [ReadyQueue.Kind]) -> Int? {
+    func nextParticipantToServe(forKinds kinds: [ReadyQueue.Kind]) -> Int? {
         var best: (turn: Turn, cell: Int)?
         for kind in kinds {
-            guard let schedule = schedules[kind], let least = schedule.turns.minimumKey, let cell = schedule.turns.first
+            guard let schedule = schedules[kind], let least = schedule.turns.minimumKey,
+                let participant = schedule.turns.first
             else {
                 continue
             }
-            let turn = schedule.relativeTurn(least)
-            if best.map({ turn < $0.turn }) ?? true { best = (turn, cell) }
+            let turn = schedule.turnRelativeToClock(least)
+            if best.map({ turn < $0.turn }) ?? true { best = (turn, participant) }
         }
         return best?.cell
     }
 
-    /// Returns the participant's earliest relative turn among these types, or nil if it has no task of them.
-    func earliestTurn(ofCell cell: Int, among kinds: [ReadyQueue.Kind]) -> Turn? {
+    /// Returns the participant's earliest turn among `kinds`, relative to each kind's virtual clock. Returns nil if the
+    /// participant has no task of those kinds.
+    func earliestTurn(ofParticipant participant: Int, among kinds: [ReadyQueue.Kind]) -> Turn? {
         var best: Turn?
         for kind in kinds {
-            guard let schedule = schedules[kind], let turn = schedule.turns.key(of: cell).map(schedule.relativeTurn)
+            guard let schedule = schedules[kind],
+                let turn = schedule.turns.key(ofCell: participant).map(schedule.turnRelativeToClock)
             else { continue }
             best = min(best ?? turn, turn)
         }
@@ -108,23 +115,26 @@ struct FairScheduler: Sendable {
         return oldest
     }
 
-    func oldestTaskAge(forKinds kinds: [ReadyQueue.Kind], inCell cell: Int) -> Age? {
-        kinds.compactMap { schedules[$0]?.ages.key(of: cell) }.min()
+    func oldestTaskAge(forKinds kinds: [ReadyQueue.Kind], ofParticipant participant: Int) -> Age? {
+        kinds.compactMap { schedules[$0]?.ages.key(ofCell: participant) }.min()
     }
 
-    /// Sets the participant's oldest task of a type. Nil removes the participant from that type's schedule.
-    mutating func updateCell(_ cell: Int, oldest: Age?, of kind: ReadyQueue.Kind, cost: Int64) {
+    /// Records the age of the participant's oldest task of `kind`. A nil age removes the participant from the schedule
+    /// of that kind.
+    mutating func setOldestTask(ofParticipant participant: Int, to oldest: Age?, kind: ReadyQueue.Kind, turnCost: Int64)
+    {
         if let oldest {
             lastOrder += 1
-            schedules[kind, default: TypeSchedule()].updateCell(cell, oldest: oldest, cost: cost, order: lastOrder)
+            schedules[kind, default: TypeSchedule()].upsertParticipant(
+                participant, oldestTaskAge: oldest, turnCost: turnCost, tieBreakOrder: lastOrder)
         } else {
-            schedules[kind]?.remove(cell)
+            schedules[kind]?.removeParticipant(participant)
             if schedules[kind]?.turns.isEmpty == true { schedules[kind] = nil }
         }
     }
 
     /// Advances a participant's turn after a consumer that accepts `kinds` has taken one of its tasks.
-    mutating func chargeTurn(_ cell: Int, cost: Int64, among kinds: [ReadyQueue.Kind]) {
+    mutating func chargeTurn(toParticipant participant: Int, cost: Int64, among kinds: [ReadyQueue.Kind]) {
         var time = Int64.max
         for kind in kinds {
             time = min(
@@ -133,12 +143,15 @@ struct FairScheduler: Sendable {
         }
         guard time < .max else { return }
         lastOrder += 1
-        for kind in kinds { schedules[kind]?.chargeTurn(cell, cost: cost, after: time, order: lastOrder) }
+        for kind in kinds {
+            schedules[kind]?.chargeTurn(to: participant, cost: cost, advancingClockBy: time, tieBreakOrder: lastOrder)
+        }
     }
 
-    /// Restores a participant's turn after a task was put back, ahead of other participants with the same virtual time.
-    mutating func refundTurn(_ cell: Int, cost: Int64, of kind: ReadyQueue.Kind) {
+    /// Refunds one turn to a participant whose task was put back, and places the participant ahead of others with the
+    /// same virtual time.
+    mutating func refundTurn(toParticipant participant: Int, cost: Int64, kind: ReadyQueue.Kind) {
         firstOrder -= 1
-        schedules[kind]?.refundTurn(cell, cost: cost, order: firstOrder)
+        schedules[kind]?.refundTurn(to: participant, cost: cost, tieBreakOrder: firstOrder)
     }
 }

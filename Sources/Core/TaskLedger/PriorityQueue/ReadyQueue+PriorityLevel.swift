@@ -4,13 +4,15 @@ extension ReadyQueue {
     /// The state of a queue that affects the scheduling of its tasks.
     struct QueueState {
         var isBlocked: Bool
-        /// Whether the task's ledger is in a fencing delay.
+        /// Whether the task's ledger is in a fencing delay, the wait after a failover during which its tasks must not
+        /// start.
         var isFenced = false
-        /// The virtual time that one start costs the queue.
+        /// The virtual time that the fair scheduler charges the queue for each task start. A higher queue weight means
+        /// a lower cost.
         var cost: Int64
     }
 
-    /// The compact form of a task within its flow.
+    /// The compact form of a ready task, without the fields that all tasks of its `Flow` part share.
     struct Entry: Ordered {
         let key: FairScheduler.Age
         let ticket: Ticket
@@ -24,7 +26,8 @@ extension ReadyQueue {
         private struct Part: Sendable {
             let kind: Kind
             let ledger: LedgerID
-            /// Whether the ledger is in a fencing delay, so that these tasks neither start nor count.
+            /// Whether the ledger is in a fencing delay (the wait after a failover). If so, these tasks cannot start
+            /// and do not affect the scheduling order.
             var isFenced: Bool
             /// The tasks, oldest first. Never empty.
             var entries = SortedChunks<Entry>()  // Bound: one entry per ready task.
@@ -38,9 +41,10 @@ extension ReadyQueue {
         var isEmpty: Bool { parts.isEmpty }
         var kinds: [Kind] { parts.map(\.kind) }
 
-        private func indexOfOldestPart(forKinds kinds: [Kind]) -> Int? {
+        private func indexOfPartWithOldestTask(forKinds kinds: [Kind]) -> Int? {
             var best: (index: Int, key: FairScheduler.Age)?
-            for index in parts.indices where !parts[index].isFenced && kinds.sortedContains(parts[index].kind) {
+            for index in parts.indices
+            where !parts[index].isFenced && kinds.containsUsingBinarySearch(parts[index].kind) {
                 guard let key = parts[index].entries.first?.key else { continue }
                 if best.map({ key < $0.key }) ?? true { best = (index, key) }
             }
@@ -48,11 +52,11 @@ extension ReadyQueue {
         }
 
         func oldestTaskAge(forKind kind: Kind) -> FairScheduler.Age? {
-            indexOfOldestPart(forKinds: [kind]).flatMap { parts[$0].entries.first?.key }
+            indexOfPartWithOldestTask(forKinds: [kind]).flatMap { parts[$0].entries.first?.key }
         }
 
         func oldestEntry(forKinds kinds: [Kind]) -> (kind: Kind, ledger: LedgerID, entry: Entry)? {
-            guard let first = indexOfOldestPart(forKinds: kinds), let entry = parts[first].entries.first else {
+            guard let first = indexOfPartWithOldestTask(forKinds: kinds), let entry = parts[first].entries.first else {
                 return nil
             }
             return (parts[first].kind, parts[first].ledger, entry)
@@ -62,7 +66,7 @@ extension ReadyQueue {
             parts.firstIndex { $0.kind == kind && $0.ledger == ledger }
         }
 
-        mutating func insert(_ item: Item, _ kind: Kind, isFenced: Bool) {
+        mutating func insert(_ item: Item, kind: Kind, isFenced: Bool) {
             let entry = Entry(key: FairScheduler.Age(item), ticket: item.ticket)
             if let index = partIndex(kind: kind, ledger: item.ledger) {
                 parts[index].entries.insert(entry)
@@ -74,7 +78,8 @@ extension ReadyQueue {
         }
 
         mutating func popOldestEntry(forKinds kinds: [Kind]) -> (kind: Kind, ledger: LedgerID, entry: Entry)? {
-            guard let first = indexOfOldestPart(forKinds: kinds), let entry = parts[first].entries.popFirst() else {
+            guard let first = indexOfPartWithOldestTask(forKinds: kinds), let entry = parts[first].entries.popFirst()
+            else {
                 return nil
             }
             let (kind, ledger) = (parts[first].kind, parts[first].ledger)
@@ -82,8 +87,8 @@ extension ReadyQueue {
             return (kind, ledger, entry)
         }
 
-        /// Removes an item, and returns whether it was present.
-        mutating func remove(_ item: Item, _ kind: Kind) -> Bool {
+        /// Removes a task, and returns whether it was present.
+        mutating func removeIfPresent(_ item: Item, kind: Kind) -> Bool {
             guard let index = partIndex(kind: kind, ledger: item.ledger),
                 let position = parts[index].entries.position(of: FairScheduler.Age(item)),
                 parts[index].entries[position].ticket == item.ticket
@@ -93,11 +98,11 @@ extension ReadyQueue {
             return true
         }
 
-        mutating func setFenced(_ isFenced: Bool, _ ledger: LedgerID) {
+        mutating func setFenced(_ isFenced: Bool, ledger: LedgerID) {
             for index in parts.indices where parts[index].ledger == ledger { parts[index].isFenced = isFenced }
         }
 
-        /// Removes all tasks of a ledger, and returns their number by type.
+        /// Removes all tasks of a ledger, and returns the number of removed tasks of each type.
         mutating func removeAll(of ledger: LedgerID) -> [(kind: Kind, count: Int)] {
             let removed = parts.filter { $0.ledger == ledger }.map { ($0.kind, $0.entries.count) }
             if !removed.isEmpty { parts.removeAll { $0.ledger == ledger } }
@@ -125,7 +130,7 @@ extension ReadyQueue {
         var isEmpty: Bool { cells.isEmpty }
 
         func nextItem(forKinds kinds: [Kind]) -> (item: Item, kind: Kind)? {
-            guard let flow = scheduler.nextCellToServe(forKinds: kinds).flatMap({ flows[$0] }),
+            guard let flow = scheduler.nextParticipantToServe(forKinds: kinds).flatMap({ flows[$0] }),
                 let head = flow.oldestEntry(forKinds: kinds)
             else {
                 return nil
@@ -146,78 +151,83 @@ extension ReadyQueue {
         }
 
         @discardableResult
-        mutating func insert(_ item: Item, _ kind: Kind, isFenced: Bool) -> Int {
+        mutating func insertReturningFlowIndex(_ item: Item, kind: Kind, isFenced: Bool) -> Int {
             let cell = cells[item.fairnessKey] ?? flows.insert(Flow(key: item.fairnessKey))
             cells[item.fairnessKey] = cell
-            flows.update(cell) { $0.insert(item, kind, isFenced: isFenced) }
-            adjustCount(1, of: kind)
-            updateScheduler(cell, [kind])
+            flows.mutateValue(at: cell) { $0.insert(item, kind: kind, isFenced: isFenced) }
+            adjustTaskCount(by: 1, of: kind)
+            refreshScheduler(forFlowAt: cell, changedKinds: [kind])
             return cell
         }
 
-        mutating func putBack(_ item: Item, _ kind: Kind) {
-            scheduler.refundTurn(insert(item, kind, isFenced: false), cost: FairScheduler.unitCost, of: kind)
+        mutating func putBack(_ item: Item, kind: Kind) {
+            scheduler.refundTurn(
+                toParticipant: insertReturningFlowIndex(item, kind: kind, isFenced: false),
+                cost: FairScheduler.unitCost, kind: kind)
         }
 
-        mutating func popHead(of kinds: [Kind]) -> (item: Item, kind: Kind)? {
-            guard let cell = scheduler.nextCellToServe(forKinds: kinds) else { return nil }
-            let head = flows.update(cell) { flow in flow.popOldestEntry(forKinds: kinds).map { ($0, flow.key) } } ?? nil
+        mutating func popNextItem(forKinds kinds: [Kind]) -> (item: Item, kind: Kind)? {
+            guard let cell = scheduler.nextParticipantToServe(forKinds: kinds) else { return nil }
+            let head =
+                flows.mutateValue(at: cell) { flow in flow.popOldestEntry(forKinds: kinds).map { ($0, flow.key) } }
+                ?? nil
             guard let (head, key) = head else { return nil }
-            scheduler.chargeTurn(cell, cost: FairScheduler.unitCost, among: kinds)
-            adjustCount(-1, of: head.kind)
-            updateScheduler(cell, [head.kind])
+            scheduler.chargeTurn(toParticipant: cell, cost: FairScheduler.unitCost, among: kinds)
+            adjustTaskCount(by: -1, of: head.kind)
+            refreshScheduler(forFlowAt: cell, changedKinds: [head.kind])
             return (makeItem(ledger: head.ledger, entry: head.entry, fairnessKey: key), head.kind)
         }
 
-        /// Removes an item, and returns whether it was present.
+        /// Removes a task, and returns whether it was present.
         ///
-        /// - Parameter consumerKinds: If a consumer takes the item out of order, the types that it accepts; the item's
-        ///   key is then charged a turn. Otherwise nil.
-        mutating func remove(_ item: Item, _ kind: Kind, for consumerKinds: [Kind]?) -> Bool {
+        /// - Parameter consumerKinds: The task types that the consumer accepts, if a consumer is taking the task out of
+        ///   order. The task's fairness key is then charged a turn. Nil charges no turn.
+        mutating func removeIfPresent(_ item: Item, kind: Kind, chargingTurnAmong consumerKinds: [Kind]?) -> Bool {
             guard let cell = cells[item.fairnessKey] else { return false }
-            let wasPresent = flows.update(cell) { $0.remove(item, kind) } ?? false
-            if wasPresent { adjustCount(-1, of: kind) }
+            let wasPresent = flows.mutateValue(at: cell) { $0.removeIfPresent(item, kind: kind) } ?? false
+            if wasPresent { adjustTaskCount(by: -1, of: kind) }
             if wasPresent, let consumerKinds {
-                scheduler.chargeTurn(cell, cost: FairScheduler.unitCost, among: consumerKinds)
+                scheduler.chargeTurn(toParticipant: cell, cost: FairScheduler.unitCost, among: consumerKinds)
             }
-            updateScheduler(cell, [kind])
+            refreshScheduler(forFlowAt: cell, changedKinds: [kind])
             return wasPresent
         }
 
-        private mutating func adjustCount(_ change: Int, of kind: Kind) {
+        private mutating func adjustTaskCount(by change: Int, of kind: Kind) {
             let count = counts[kind, default: 0] + change
             counts[kind] = count == 0 ? nil : count
         }
 
-        private mutating func updateScheduler(_ cell: Int, _ kinds: [Kind]) {
+        private mutating func refreshScheduler(forFlowAt cell: Int, changedKinds kinds: [Kind]) {
             for kind in kinds {
-                scheduler.updateCell(
-                    cell, oldest: flows[cell]?.oldestTaskAge(forKind: kind), of: kind, cost: FairScheduler.unitCost)
+                scheduler.setOldestTask(
+                    ofParticipant: cell, to: flows[cell]?.oldestTaskAge(forKind: kind), kind: kind,
+                    turnCost: FairScheduler.unitCost)
             }
             guard let (key, isEmpty) = flows[cell].map({ ($0.key, $0.isEmpty) }), isEmpty else { return }
             cells[key] = nil
-            flows.remove(cell)
+            flows.removeValue(at: cell)
         }
 
-        mutating func setFenced(_ isFenced: Bool, _ ledger: LedgerID) {
+        mutating func setFenced(_ isFenced: Bool, ledger: LedgerID) {
             for cell in cells.values.sorted() {
-                let kinds = flows.update(cell) { flow in
-                    flow.setFenced(isFenced, ledger)
+                let kinds = flows.mutateValue(at: cell) { flow in
+                    flow.setFenced(isFenced, ledger: ledger)
                     return flow.kinds
                 }
-                updateScheduler(cell, kinds ?? [])
+                refreshScheduler(forFlowAt: cell, changedKinds: kinds ?? [])
             }
         }
 
-        /// Removes all tasks of a ledger, and adds their number by type to `counts`.
-        mutating func removeAll(of ledger: LedgerID, _ counts: inout [Kind: Int]) {
+        /// Removes all tasks of a ledger, and adds the number of removed tasks of each type to `counts`.
+        mutating func removeAll(of ledger: LedgerID, addingRemovedCountsTo counts: inout [Kind: Int]) {
             for cell in cells.values.sorted() {
-                let removed = flows.update(cell) { $0.removeAll(of: ledger) } ?? []
+                let removed = flows.mutateValue(at: cell) { $0.removeAll(of: ledger) } ?? []
                 for (kind, number) in removed {
                     counts[kind, default: 0] += number
-                    adjustCount(-number, of: kind)
+                    adjustTaskCount(by: -number, of: kind)
                 }
-                updateScheduler(cell, removed.map(\.kind))
+                refreshScheduler(forFlowAt: cell, changedKinds: removed.map(\.kind))
             }
         }
     }
@@ -233,19 +243,20 @@ extension ReadyQueue {
 
         var isEmpty: Bool { cells.isEmpty }
 
-        /// Returns the age of the oldest task that matches the filter and may start.
+        /// Returns the age of the oldest task that matches the filter and may start, or nil if there is no such task.
         func oldestTaskAge(matching filter: Filter) -> FairScheduler.Age? {
             guard let queues = filter.queues else { return scheduler.oldestTaskAge(forKinds: filter.kinds) }
             return queues.compactMap {
-                cells[$0].flatMap { scheduler.oldestTaskAge(forKinds: filter.kinds, inCell: $0) }
+                cells[$0].flatMap { scheduler.oldestTaskAge(forKinds: filter.kinds, ofParticipant: $0) }
             }.min()
         }
 
-        private func nextLaneIndex(matching filter: Filter) -> Int? {
-            guard let queues = filter.queues else { return scheduler.nextCellToServe(forKinds: filter.kinds) }
+        private func indexOfNextQueueToServe(matching filter: Filter) -> Int? {
+            guard let queues = filter.queues else { return scheduler.nextParticipantToServe(forKinds: filter.kinds) }
             var best: (turn: FairScheduler.Turn, cell: Int)?
             for queue in queues {
-                guard let cell = cells[queue], let turn = scheduler.earliestTurn(ofCell: cell, among: filter.kinds)
+                guard let cell = cells[queue],
+                    let turn = scheduler.earliestTurn(ofParticipant: cell, among: filter.kinds)
                 else {
                     continue
                 }
@@ -255,10 +266,10 @@ extension ReadyQueue {
         }
 
         func nextItem(matching filter: Filter) -> (item: Item, kind: Kind)? {
-            nextLaneIndex(matching: filter).flatMap { lanes[$0]?.nextItem(forKinds: filter.kinds) }
+            indexOfNextQueueToServe(matching: filter).flatMap { lanes[$0]?.nextItem(forKinds: filter.kinds) }
         }
 
-        func firstItem(inSameFlowAs item: Item, kind: Kind) -> (item: Item, kind: Kind)? {
+        func oldestItem(inSameFairnessFlowAs item: Item, kind: Kind) -> (item: Item, kind: Kind)? {
             cells[item.queue].flatMap { lanes[$0]?.firstItem(withFairnessKey: item.fairnessKey, kind: kind) }
         }
 
@@ -276,76 +287,87 @@ extension ReadyQueue {
             }
         }
 
-        mutating func insert(_ item: Item, _ kind: Kind, _ state: QueueState) {
-            let cell = findOrCreateLane(forQueue: item.queue, state: state)
-            lanes.update(cell) { _ = $0.insert(item, kind, isFenced: state.isFenced) }
-            updateScheduler(cell, [kind], state.isBlocked)
+        mutating func insert(_ item: Item, kind: Kind, queueState state: QueueState) {
+            let cell = findOrCreateLaneIndex(forQueue: item.queue, state: state)
+            lanes.mutateValue(at: cell) { _ = $0.insertReturningFlowIndex(item, kind: kind, isFenced: state.isFenced) }
+            refreshScheduler(forLaneAt: cell, changedKinds: [kind], isQueueBlocked: state.isBlocked)
         }
 
-        mutating func putBack(_ item: Item, _ kind: Kind, _ state: QueueState) {
-            let cell = findOrCreateLane(forQueue: item.queue, state: state)
-            lanes.update(cell) { $0.putBack(item, kind) }
-            updateScheduler(cell, [kind], state.isBlocked)
-            scheduler.refundTurn(cell, cost: state.cost, of: kind)
+        mutating func putBack(_ item: Item, kind: Kind, queueState state: QueueState) {
+            let cell = findOrCreateLaneIndex(forQueue: item.queue, state: state)
+            lanes.mutateValue(at: cell) { $0.putBack(item, kind: kind) }
+            refreshScheduler(forLaneAt: cell, changedKinds: [kind], isQueueBlocked: state.isBlocked)
+            scheduler.refundTurn(toParticipant: cell, cost: state.cost, kind: kind)
         }
 
-        private mutating func findOrCreateLane(forQueue queue: String, state: QueueState) -> Int {
+        private mutating func findOrCreateLaneIndex(forQueue queue: String, state: QueueState) -> Int {
             if let cell = cells[queue] { return cell }
             let cell = lanes.insert(Lane(queue: queue, priority: priority, cost: state.cost))
             cells[queue] = cell
             return cell
         }
 
-        mutating func popHead(_ filter: Filter) -> (item: Item, kind: Kind)? {
-            guard let cell = nextLaneIndex(matching: filter), let cost = lanes[cell]?.cost,
-                let taken = lanes.update(cell, { $0.popHead(of: filter.kinds) }) ?? nil
+        mutating func popNextItem(matching filter: Filter) -> (item: Item, kind: Kind)? {
+            guard let cell = indexOfNextQueueToServe(matching: filter), let cost = lanes[cell]?.cost,
+                let taken = lanes.mutateValue(at: cell, { $0.popNextItem(forKinds: filter.kinds) }) ?? nil
             else { return nil }
-            scheduler.chargeTurn(cell, cost: cost, among: filter.kinds)
-            updateScheduler(cell, [taken.kind], false)
+            scheduler.chargeTurn(toParticipant: cell, cost: cost, among: filter.kinds)
+            refreshScheduler(forLaneAt: cell, changedKinds: [taken.kind], isQueueBlocked: false)
             return taken
         }
 
-        mutating func remove(_ item: Item, _ kind: Kind, _ isBlocked: Bool, for consumerKinds: [Kind]?) -> Bool {
+        mutating func removeIfPresent(
+            _ item: Item, kind: Kind, isQueueBlocked isBlocked: Bool, chargingTurnAmong consumerKinds: [Kind]?
+        ) -> Bool {
             guard let cell = cells[item.queue], let cost = lanes[cell]?.cost else { return false }
-            let wasPresent = lanes.update(cell) { $0.remove(item, kind, for: consumerKinds) } ?? false
-            if wasPresent, let consumerKinds { scheduler.chargeTurn(cell, cost: cost, among: consumerKinds) }
-            updateScheduler(cell, [kind], isBlocked)
+            let wasPresent =
+                lanes.mutateValue(at: cell) { $0.removeIfPresent(item, kind: kind, chargingTurnAmong: consumerKinds) }
+                ?? false
+            if wasPresent, let consumerKinds {
+                scheduler.chargeTurn(toParticipant: cell, cost: cost, among: consumerKinds)
+            }
+            refreshScheduler(forLaneAt: cell, changedKinds: [kind], isQueueBlocked: isBlocked)
             return wasPresent
         }
 
-        mutating func setQueueState(_ state: QueueState, _ queue: String) {
+        mutating func setState(_ state: QueueState, ofQueue queue: String) {
             guard let cell = cells[queue] else { return }
-            lanes.update(cell) { $0.cost = state.cost }
-            updateScheduler(cell, nil, state.isBlocked)
+            lanes.mutateValue(at: cell) { $0.cost = state.cost }
+            refreshScheduler(forLaneAt: cell, changedKinds: nil, isQueueBlocked: state.isBlocked)
         }
 
-        /// Updates a lane's entries in the scheduler, and removes the lane if it is empty.
+        /// Updates the fair scheduler after the tasks of one queue (a `Lane`) have changed, and removes the lane if it
+        /// is empty.
         ///
-        /// - Parameter changed: The types whose tasks have changed. Nil means all types.
-        private mutating func updateScheduler(_ cell: Int, _ changed: [Kind]?, _ isBlocked: Bool) {
+        /// - Parameter changedKinds: The types whose tasks have changed. Nil means all types.
+        private mutating func refreshScheduler(
+            forLaneAt cell: Int, changedKinds: [Kind]?, isQueueBlocked isBlocked: Bool
+        ) {
             guard let (queue, cost, isEmpty) = lanes[cell].map({ ($0.queue, $0.cost, $0.isEmpty) }) else { return }
-            let kinds = changed ?? Set((lanes[cell]?.scheduler.kinds ?? []) + scheduler.kinds).sorted()
+            let kinds = changedKinds ?? Set((lanes[cell]?.scheduler.kinds ?? []) + scheduler.kinds).sorted()
             for kind in kinds {
                 let oldest = isBlocked ? nil : lanes[cell]?.scheduler.oldestTaskAge(forKinds: [kind])
-                scheduler.updateCell(cell, oldest: oldest, of: kind, cost: cost)
+                scheduler.setOldestTask(ofParticipant: cell, to: oldest, kind: kind, turnCost: cost)
             }
             guard isEmpty else { return }
             cells[queue] = nil
-            lanes.remove(cell)
+            lanes.removeValue(at: cell)
         }
 
-        mutating func setFenced(_ isFenced: Bool, _ ledger: LedgerID, _ blocked: Set<String>) {
+        mutating func setFenced(_ isFenced: Bool, ledger: LedgerID, blockedQueues: Set<String>) {
             for (queue, cell) in cells.sorted(by: { $0.value < $1.value }) {
-                lanes.update(cell) { $0.setFenced(isFenced, ledger) }
-                updateScheduler(cell, nil, blocked.contains(queue))
+                lanes.mutateValue(at: cell) { $0.setFenced(isFenced, ledger: ledger) }
+                refreshScheduler(forLaneAt: cell, changedKinds: nil, isQueueBlocked: blockedQueues.contains(queue))
             }
         }
 
-        /// Removes all tasks of a ledger, and adds their number by type to `counts`.
-        mutating func removeAll(of ledger: LedgerID, _ blocked: Set<String>, _ counts: inout [Kind: Int]) {
+        /// Removes all tasks of a ledger, and adds the number of removed tasks of each type to `counts`.
+        mutating func removeAll(
+            of ledger: LedgerID, blockedQueues: Set<String>, addingRemovedCountsTo counts: inout [Kind: Int]
+        ) {
             for (queue, cell) in cells.sorted(by: { $0.value < $1.value }) {
-                lanes.update(cell) { $0.removeAll(of: ledger, &counts) }
-                updateScheduler(cell, nil, blocked.contains(queue))
+                lanes.mutateValue(at: cell) { $0.removeAll(of: ledger, addingRemovedCountsTo: &counts) }
+                refreshScheduler(forLaneAt: cell, changedKinds: nil, isQueueBlocked: blockedQueues.contains(queue))
             }
         }
     }
@@ -353,7 +375,7 @@ extension ReadyQueue {
 
 extension [ReadyQueue.Kind] {
     /// Returns whether the array contains `kind`, using binary search. The array must be sorted.
-    fileprivate func sortedContains(_ kind: ReadyQueue.Kind) -> Bool {
+    fileprivate func containsUsingBinarySearch(_ kind: ReadyQueue.Kind) -> Bool {
         var (low, high) = (0, count)
         while low < high {
             let middle = (low + high) / 2

@@ -21,7 +21,8 @@ public import ApusPrimitives
 /// Each operation takes O(log n) in the number of queues, keys and tasks, times the number of types in the filter.
 /// Removing a ledger visits all keys.
 struct ReadyQueue: Sendable {
-    /// Distinguishes the different times that one task was enqueued.
+    /// Identifies one enqueueing of a task, so that a stale item is not confused with the item of a later run, attempt
+    /// or change.
     struct Ticket: Sendable, Hashable {
         var run: UInt32
         var attempts: UInt32
@@ -43,14 +44,14 @@ struct ReadyQueue: Sendable {
         static func < (a: Item, b: Item) -> Bool { (a.enqueuedAt, a.id) < (b.enqueuedAt, b.id) }
     }
 
-    /// An interned task type. Numbers are never reused.
+    /// An integer that stands for a task type name within this queue. Numbers are never reused.
     typealias Kind = Int
 
     /// The task types and queues that a consumer accepts.
     struct Filter: Sendable {
-        /// The accepted types, in ascending order.
+        /// The accepted task types, as `Kind` numbers in ascending order.
         fileprivate(set) var kinds: [Kind]
-        /// The accepted queues. Nil means all.
+        /// The names of the accepted queues. Nil means all queues.
         var queues: [String]?
     }
 
@@ -59,23 +60,25 @@ struct ReadyQueue: Sendable {
     private var blocked: Set<String> = []  // Bound: one entry per configured queue.
     private var fencedLedgers: Set<LedgerID> = []  // Bound: one entry per ledger in the view.
     private var shares: [String: UInt16] = [:]  // Bound: one entry per configured queue.
-    /// The number of items, including those of blocked queues and fenced ledgers.
+    /// The number of ready tasks, including tasks that cannot start because their queue is blocked or their ledger is
+    /// fenced.
     private(set) var count = 0
-    /// The interned number and the task count of each type that has ready tasks.
-    private(set) var types: [String: (kind: Kind, count: Int)] = [:]  // Bound: one per type with ready tasks.
-    private var names: [Kind: String] = [:]  // Bound: the size of `types`.
+    /// The `Kind` number and the task count of each task type that has ready tasks, keyed by type name.
+    private(set) var types: [String: (kind: Kind, count: Int)] = [:]  // Bound: one entry per type with ready tasks.
+    private var names: [Kind: String] = [:]  // Bound: one entry per type with ready tasks.
     private var lastKind = 0
 
     /// Creates an empty queue.
     ///
-    /// - Parameter weight: The waiting time that outweighs one priority level.
+    /// - Parameter weight: How much longer a task must have waited to rank equally with a task one priority level
+    ///   higher.
     init(weight: Duration = Limits.agingWeight) {
         self.weight = weight
     }
 
     // MARK: Types
 
-    private mutating func adjustCount(_ change: Int, of type: String) -> Kind {
+    private mutating func adjustTaskCountReturningKind(by change: Int, ofType type: String) -> Kind {
         count += change
         if types[type] == nil {
             lastKind += 1
@@ -88,29 +91,31 @@ struct ReadyQueue: Sendable {
         return kind
     }
 
-    private func itemWithType(_ found: (item: Item, kind: Kind)?) -> Item? {
+    private func itemWithTypeNameFilledIn(_ found: (item: Item, kind: Kind)?) -> Item? {
         guard let found else { return nil }
         var item = found.item
         item.type = names[found.kind] ?? ""
         return item
     }
 
-    /// Returns a filter for the types that satisfy `isIncluded`. The filter is valid until a type gains its first task
-    /// or loses its last.
-    func makeFilter(in queues: [String]? = nil, where isIncluded: (String) -> Bool) -> Filter {
-        Filter(kinds: names.filter { isIncluded($0.value) }.keys.sorted(), queues: queues)
+    /// Returns a filter for the task types that satisfy `includesType`. The filter becomes invalid when any type gains
+    /// its first ready task or loses its last.
+    func makeFilter(inQueues queues: [String]? = nil, where includesType: (String) -> Bool) -> Filter {
+        Filter(kinds: names.filter { includesType($0.value) }.keys.sorted(), queues: queues)
     }
 
-    /// Returns a filter for the given types that satisfy `isIncluded`, without examining all types.
+    /// Returns a filter for the types in `typeNames` that satisfy `includesType`. If `typeNames` is small, this avoids
+    /// examining every type that has ready tasks.
     func makeFilter(
-        of typeNames: Set<String>, in queues: [String]? = nil, where isIncluded: (String) -> Bool = { _ in true }
+        ofTypes typeNames: Set<String>, inQueues queues: [String]? = nil,
+        where includesType: (String) -> Bool = { _ in true }
     )
         -> Filter
     {
         guard typeNames.count < types.count else {
-            return makeFilter(in: queues) { typeNames.contains($0) && isIncluded($0) }
+            return makeFilter(inQueues: queues) { typeNames.contains($0) && includesType($0) }
         }
-        return Filter(kinds: typeNames.filter(isIncluded).compactMap { types[$0]?.kind }.sorted(), queues: queues)
+        return Filter(kinds: typeNames.filter(includesType).compactMap { types[$0]?.kind }.sorted(), queues: queues)
     }
 
     private var allTypesFilter: Filter { Filter(kinds: names.keys.sorted(), queues: nil) }
@@ -118,51 +123,57 @@ struct ReadyQueue: Sendable {
     // MARK: Changes
 
     mutating func insert(_ item: Item) {
-        let kind = adjustCount(1, of: item.type)
-        levels[Int(item.priority.rawValue) - 1].insert(item, kind, queueState(of: item.queue, in: item.ledger))
+        let kind = adjustTaskCountReturningKind(by: 1, ofType: item.type)
+        levels[Int(item.priority.rawValue) - 1].insert(
+            item, kind: kind, queueState: queueState(of: item.queue, in: item.ledger))
     }
 
-    /// Reinserts items that were popped but not used, in their original order, and refunds the turns of their keys and
-    /// queues.
+    /// Reinserts tasks that were popped but not started, in their original order, and refunds the turns that their
+    /// fairness keys and queues were charged.
     mutating func putBack(_ items: some BidirectionalCollection<Item>) {
         for item in items.reversed() {
-            let kind = adjustCount(1, of: item.type)
-            levels[Int(item.priority.rawValue) - 1].putBack(item, kind, queueState(of: item.queue))
+            let kind = adjustTaskCountReturningKind(by: 1, ofType: item.type)
+            levels[Int(item.priority.rawValue) - 1].putBack(item, kind: kind, queueState: queueState(of: item.queue))
         }
     }
 
-    /// Removes the item of a task that is no longer ready, without charging a turn.
+    /// Removes a task that is no longer ready, without charging a scheduling turn to its fairness key or queue.
     mutating func remove(_ item: Item) {
-        _ = remove(item, for: nil)
+        _ = removeIfPresent(item, chargingTurnAmong: nil)
     }
 
-    /// Removes an item out of order, and charges a turn to its key and queue.
+    /// Removes a task regardless of its position, and charges a scheduling turn to its fairness key and queue.
     ///
-    /// - Returns: False if the item is not present or its queue is blocked.
-    mutating func takeOutOfOrder(_ item: Item, for filter: Filter) -> Bool {
-        !blocked.contains(item.queue) && remove(item, for: filter.kinds)
+    /// - Returns: False if the task is not present or its queue is blocked.
+    mutating func tryRemoveOutOfOrder(_ item: Item, for filter: Filter) -> Bool {
+        !blocked.contains(item.queue) && removeIfPresent(item, chargingTurnAmong: filter.kinds)
     }
 
-    private mutating func remove(_ item: Item, for consumerKinds: [Kind]?) -> Bool {
+    private mutating func removeIfPresent(_ item: Item, chargingTurnAmong consumerKinds: [Kind]?) -> Bool {
         guard let kind = types[item.type]?.kind,
-            levels[Int(item.priority.rawValue) - 1].remove(item, kind, blocked.contains(item.queue), for: consumerKinds)
+            levels[Int(item.priority.rawValue) - 1].removeIfPresent(
+                item, kind: kind, isQueueBlocked: blocked.contains(item.queue), chargingTurnAmong: consumerKinds)
         else { return false }
-        _ = adjustCount(-1, of: item.type)
+        _ = adjustTaskCountReturningKind(by: -1, ofType: item.type)
         return true
     }
 
     mutating func removeAll(of ledger: LedgerID) {
         var counts: [Kind: Int] = [:]
-        for level in levels.indices { levels[level].removeAll(of: ledger, blocked, &counts) }
-        for (kind, removed) in counts { if let type = names[kind] { _ = adjustCount(-removed, of: type) } }
+        for level in levels.indices {
+            levels[level].removeAll(of: ledger, blockedQueues: blocked, addingRemovedCountsTo: &counts)
+        }
+        for (kind, removed) in counts {
+            if let type = names[kind] { _ = adjustTaskCountReturningKind(by: -removed, ofType: type) }
+        }
         fencedLedgers.remove(ledger)
     }
 
-    /// Sets whether a ledger is in a fencing delay. Its tasks then stay in the queue, but neither start nor affect the
-    /// order.
-    mutating func setFenced(_ isFenced: Bool, _ ledger: LedgerID) {
+    /// Sets whether a ledger is in a fencing delay, the wait after a failover. During the delay, the ledger's tasks
+    /// stay in the queue but cannot start and do not affect the order.
+    mutating func setFenced(_ isFenced: Bool, ledger: LedgerID) {
         if isFenced { fencedLedgers.insert(ledger) } else { fencedLedgers.remove(ledger) }
-        for level in levels.indices { levels[level].setFenced(isFenced, ledger, blocked) }
+        for level in levels.indices { levels[level].setFenced(isFenced, ledger: ledger, blockedQueues: blocked) }
     }
 
     private func queueState(of queue: String, in ledger: LedgerID? = nil) -> QueueState {
@@ -177,7 +188,7 @@ struct ReadyQueue: Sendable {
 
     // MARK: Queues
 
-    /// Returns the number of a queue's tasks by type, sorted by type.
+    /// Returns the number of ready tasks of each type in `queue`, sorted by type name.
     func taskCountsByType(inQueue queue: String) -> [(type: String, count: Int)] {
         let counts = levels.reduce(into: [Kind: Int]()) {
             $0.merge($1.taskCountsByKind(inQueue: queue), uniquingKeysWith: +)
@@ -185,36 +196,39 @@ struct ReadyQueue: Sendable {
         return counts.compactMap { kind, count in names[kind].map { ($0, count) } }.sorted { $0.type < $1.type }
     }
 
-    /// Returns the queues that have unfenced tasks of a type, including blocked queues.
+    /// Returns the names of the queues that have ready tasks of `type`. Includes blocked queues, but ignores tasks of
+    /// fenced ledgers.
     func queues(containingType type: String) -> Set<String> {
         guard let kind = types[type]?.kind else { return [] }
         return levels.reduce(into: []) { $0.formUnion($1.queues(containingKind: kind)) }
     }
 
-    func isBlocked(_ queue: String) -> Bool { blocked.contains(queue) }
+    func isBlocked(queue: String) -> Bool { blocked.contains(queue) }
 
-    mutating func setBlocked(_ isBlocked: Bool, _ queue: String) {
+    mutating func setBlocked(_ isBlocked: Bool, queue: String) {
         guard isBlocked != blocked.contains(queue) else { return }
         if isBlocked { blocked.insert(queue) } else { blocked.remove(queue) }
-        for level in levels.indices { levels[level].setQueueState(queueState(of: queue), queue) }
+        for level in levels.indices { levels[level].setState(queueState(of: queue), ofQueue: queue) }
     }
 
-    /// Sets a queue's share of the starts relative to other queues. Nil means 1.
-    mutating func setShare(_ share: UInt16?, of queue: String) {
+    /// Sets a queue's weight, its share of task starts relative to other queues. Nil restores the default weight of 1.
+    mutating func setSchedulingWeight(_ share: UInt16?, ofQueue queue: String) {
         guard shares[queue] != share else { return }
         shares[queue] = share
-        for level in levels.indices { levels[level].setQueueState(queueState(of: queue), queue) }
+        for level in levels.indices { levels[level].setState(queueState(of: queue), ofQueue: queue) }
     }
 
     // MARK: Selecting the next item
 
-    private func sortKey(_ age: FairScheduler.Age, _ level: Int) -> Instant { age.enqueuedAt - weight * level }
+    private func sortKey(forAge age: FairScheduler.Age, priorityLevel level: Int) -> Instant {
+        age.enqueuedAt - weight * level
+    }
 
-    private func nextPriorityLevel(matching filter: Filter) -> Int? {
+    private func indexOfNextPriorityLevel(matching filter: Filter) -> Int? {
         var best: (level: Int, key: Instant)?
         for level in levels.indices.reversed() where !levels[level].isEmpty {
             guard let oldest = levels[level].oldestTaskAge(matching: filter) else { continue }
-            let key = sortKey(oldest, level)
+            let key = sortKey(forAge: oldest, priorityLevel: level)
             if let current = best, current.key <= key { continue }
             best = (level, key)
         }
@@ -224,55 +238,62 @@ struct ReadyQueue: Sendable {
     /// Returns the key by which a task is compared with tasks of other priorities. Smaller keys come first.
     func sortKey(of item: Item) -> Instant { item.enqueuedAt - weight * Int(item.priority.rawValue - 1) }
 
-    /// The smallest sort key of any task. Fair scheduling may still start another task of the same priority first.
+    /// The smallest sort key of any startable task, or nil if there is none. Fair scheduling may still start another
+    /// task of the same priority first.
     var headSortKey: Instant? {
         let filter = allTypesFilter
-        return nextPriorityLevel(matching: filter).flatMap { level in
-            levels[level].oldestTaskAge(matching: filter).map { sortKey($0, level) }
+        return indexOfNextPriorityLevel(matching: filter).flatMap { level in
+            levels[level].oldestTaskAge(matching: filter).map { sortKey(forAge: $0, priorityLevel: level) }
         }
     }
 
     var head: Item? { nextItem(matching: allTypesFilter) }
 
     func nextItem(matching filter: Filter) -> Item? {
-        itemWithType(nextPriorityLevel(matching: filter).flatMap { levels[$0].nextItem(matching: filter) })
+        itemWithTypeNameFilledIn(
+            indexOfNextPriorityLevel(matching: filter).flatMap { levels[$0].nextItem(matching: filter) })
     }
 
-    /// Returns the first item with the same type, priority, queue and fairness key, regardless of turns.
-    func firstItem(inSameFlowAs other: Item) -> Item? {
-        itemWithType(
+    /// Returns the oldest task with the same type, priority, queue and fairness key as `other`, or nil if there is
+    /// none. Fair scheduling turns are ignored.
+    func oldestItem(inSameFairnessFlowAs other: Item) -> Item? {
+        itemWithTypeNameFilledIn(
             types[other.type].flatMap {
-                levels[Int(other.priority.rawValue) - 1].firstItem(inSameFlowAs: other, kind: $0.kind)
+                levels[Int(other.priority.rawValue) - 1].oldestItem(inSameFairnessFlowAs: other, kind: $0.kind)
             })
     }
 
-    /// Removes and returns the next item that matches `filter`. A nil filter matches all items.
-    mutating func popHead(_ filter: Filter? = nil) -> Item? {
+    /// Removes and returns the next task that matches `filter`, or nil if no task matches. A nil filter matches all
+    /// tasks.
+    mutating func popNextItem(matching filter: Filter? = nil) -> Item? {
         let filter = filter ?? allTypesFilter
-        guard let level = nextPriorityLevel(matching: filter) else { return nil }
+        guard let level = indexOfNextPriorityLevel(matching: filter) else { return nil }
         // Keep these as two statements, because a single expression would copy the whole queue.
-        let found = levels[level].popHead(filter)
-        guard let item = itemWithType(found) else { return nil }
-        _ = adjustCount(-1, of: item.type)
+        let found = levels[level].popNextItem(matching: filter)
+        guard let item = itemWithTypeNameFilledIn(found) else { return nil }
+        _ = adjustTaskCountReturningKind(by: -1, ofType: item.type)
         return item
     }
 
-    /// Returns up to `limit` items in the order in which they would be popped if no more were added. Works on a copy of
-    /// the queue.
-    func peekItems(limit: Int, matching filter: Filter? = nil, until isLast: (Item) -> Bool = { _ in false }) -> [Item]
+    /// Returns up to `limit` tasks in the order in which they would be popped, stopping before the first task that
+    /// satisfies `shouldStop`. Does not modify the queue.
+    func peekItems(limit: Int, matching filter: Filter? = nil, until shouldStop: (Item) -> Bool = { _ in false })
+        -> [Item]
     {
         var remaining = self
         var items: [Item] = []
-        while items.count < limit, let item = remaining.popHead(filter), !isLast(item) { items.append(item) }
+        while items.count < limit, let item = remaining.popNextItem(matching: filter), !shouldStop(item) {
+            items.append(item)
+        }
         return items
     }
 
     /// Returns up to `limit` items that would start before `item` if no more were added.
-    func itemsAhead(of item: Item, limit: Int, _ filter: Filter? = nil) -> [Item] {
+    func itemsAhead(of item: Item, limit: Int, matching filter: Filter? = nil) -> [Item] {
         peekItems(limit: limit, matching: filter) { $0.id == item.id && $0.ticket == item.ticket }
     }
 
-    /// Returns when the queue's oldest item was enqueued.
+    /// Returns when the oldest ready task of `queue` was enqueued, or nil if the queue has no ready task.
     func oldestEnqueueTime(inQueue queue: String) -> Instant? {
         levels.lazy.compactMap { $0.oldestEnqueueTime(inQueue: queue) }.min()
     }
@@ -284,6 +305,6 @@ extension FairScheduler {
 }
 
 extension Limits {
-    /// The waiting time that outweighs one priority level.
+    /// How much longer a task must have waited to rank equally with a task one priority level higher.
     public static let agingWeight = Duration.seconds(30)
 }

@@ -1,6 +1,7 @@
 public import ApusPrimitives
 
-/// An owner's request to a queue's home, which reports the owner's leases and requests credits to start more tasks.
+/// A task owner's request for credits (permissions to start one task each) of a queue with a rate or concurrency limit.
+/// The request goes to the queue's home, the node that enforces the limit, and also reports the owner's current leases.
 public struct CreditRequest: Hashable, Sendable {
     /// The number of the queue's leased tasks in one of the owner's ledgers.
     public struct LeaseCount: Hashable, Sendable {
@@ -14,16 +15,17 @@ public struct CreditRequest: Hashable, Sendable {
     }
 
     public var queue: String
-    /// The view in which the request is valid.
+    /// The number of the view in which the request is valid.
     public var view: UInt64
-    /// A number that increases with each request from the owner's process. The later request wins regardless of arrival
-    /// order, and invalidates the credits granted for earlier requests.
+    /// A sequence number that increases with each request from the owner's process. A request with a higher number
+    /// supersedes earlier requests, whatever their arrival order, and invalidates the credits granted for them.
     public var number: UInt64
     /// The number of tasks that the owner could start now. Zero if the request only reports leases.
     public var wanted: UInt32
     /// The number of credits from an earlier grant that the owner returns unused.
     public var unused: UInt32
-    /// The lease counts of all the owner's ledgers. Empty unless the queue has a concurrency limit.
+    /// The number of the queue's leased tasks in each of the owner's ledgers. Empty unless the queue has a concurrency
+    /// limit.
     public var leaseCounts: [LeaseCount]
 
     public init(queue: String, view: UInt64, number: UInt64, wanted: UInt32, unused: UInt32, leaseCounts: [LeaseCount])
@@ -37,25 +39,27 @@ public struct CreditRequest: Hashable, Sendable {
     }
 }
 
-/// The reason why no credit is available.
+/// The reason why a limited queue gets no credit (permission to start a task).
 public enum CreditShortage: UInt8, Hashable, Sendable, CaseIterable {
     /// The queue has reached its rate limit.
     case rate = 1
     /// The queue has reached its concurrency limit.
     case concurrency = 2
-    /// The home has not received the lease counts of all owners yet.
+    /// The node that enforces the queue's limits has not yet received the lease counts of all task owners.
     case learning = 3
-    /// The home is unavailable: its ledger has no primary, it does not respond, or it has a different view.
+    /// The node that enforces the queue's limits (its home) is unavailable: its ledger has no primary, it does not
+    /// respond, or it has a different view.
     case noHome = 4
 }
 
-/// The home's response to a `CreditRequest`.
+/// The response to a `CreditRequest`, which states how many tasks the requester may start.
 public struct CreditGrant: Hashable, Sendable {
-    /// The `number` of the request.
+    /// The `number` of the `CreditRequest` that this grant responds to.
     public var number: UInt64
-    /// The number of tasks that the owner may start or grant, within `Limits.creditLifetime` of sending the request.
+    /// The number of tasks that the owner may start or hand to other executors. The credits expire
+    /// `Limits.creditLifetime` after the request was sent.
     public var credits: UInt32
-    /// The reason why no credits were granted, if some were requested.
+    /// The reason why no credits were granted. Nil if credits were granted, or none were requested.
     public var shortage: CreditShortage?
 
     public init(number: UInt64, credits: UInt32, shortage: CreditShortage? = nil) {
@@ -66,9 +70,10 @@ public struct CreditGrant: Hashable, Sendable {
 }
 
 extension Limits {
-    /// How long a credit is valid after its request was sent.
+    /// How long a credit (permission to start one task of a limited queue) stays valid after its request was sent.
     public static let creditLifetime = Duration.seconds(1)
-    /// How long a home holds a request before responding that no credit is available.
+    /// How long a credit request may wait at the node that enforces the queue's limits before that node responds that
+    /// no credit is available.
     public static let creditWaitTimeout = Duration.seconds(1)
     /// The maximum number of credits in one grant.
     public static let creditsPerGrant: UInt32 = 10_000

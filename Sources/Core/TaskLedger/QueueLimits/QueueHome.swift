@@ -18,7 +18,7 @@ public import ApusPrimitives
 public struct QueueHome: Sendable {
     /// The limits of one queue.
     public struct Rules: Hashable, Sendable {
-        /// The rate limit, in thousandths of a start per second.
+        /// The rate limit, in thousandths of a task start per second. Nil if the queue has no rate limit.
         public var rate: UInt32?
         public var concurrency: UInt32?
 
@@ -60,17 +60,18 @@ public struct QueueHome: Sendable {
 
     public init() {}
 
-    /// Installs a view, which determines the queues that have their home here and the ledgers that must report.
+    /// Applies a new view, which determines the queues whose limits this node enforces and the ledgers that must report
+    /// their leases.
     ///
     /// - Parameters:
-    ///   - ledgers: The terms of the ledgers whose primary is a member.
-    ///   - listed: All ledgers in the view.
-    ///   - members: The current members. The credits of any other node are dropped.
+    ///   - ledgerTerms: The current term of each ledger whose primary is a member.
+    ///   - listedLedgers: All ledgers in the view.
+    ///   - members: The current members. Credits granted to any other node are dropped.
     public mutating func install(
-        _ rules: [String: Rules], ledgers: [LedgerID: Term], listed: Set<LedgerID>, members: Set<NodeID>,
+        _ rules: [String: Rules], ledgerTerms: [LedgerID: Term], listedLedgers: Set<LedgerID>, members: Set<NodeID>,
         at now: Instant, into responses: inout [Response]
     ) {
-        self.ledgers = ledgers
+        self.ledgers = ledgerTerms
         for name in queues.keys.sorted() where rules[name] == nil {
             for waiter in queues.removeValue(forKey: name)?.waiting ?? [] {
                 responses.append(Self.makeRejection(for: waiter, queue: name, shortage: .noHome))
@@ -84,20 +85,20 @@ public struct QueueHome: Sendable {
             // credits.
             if queue.rules.concurrency == nil { queue.reportedTerms = [:] }
             queue.rules = rules
-            queue.held = queue.held.filter { listed.contains($0.key) }
-            queue.reportedTerms = queue.reportedTerms.filter { ledgers[$0.key] == $0.value }
+            queue.held = queue.held.filter { listedLedgers.contains($0.key) }
+            queue.reportedTerms = queue.reportedTerms.filter { ledgerTerms[$0.key] == $0.value }
             queue.granted = queue.granted.filter { members.contains($0.key) }
             queue.lastRequestNumbers = queue.lastRequestNumbers.filter { members.contains($0.key) }
             queues[name] = queue
         }
-        serveAllWaiters(at: now, into: &responses)
+        respondToAllWaitingOwners(at: now, into: &responses)
     }
 
-    /// Discards all state, when the node no longer owns any ledger.
+    /// Discards all state. Called when the node no longer owns any ledger.
     public mutating func clear() { self = QueueHome() }
 
     public mutating func receive(
-        _ request: CreditRequest, by owner: NodeID, at now: Instant, into responses: inout [Response]
+        _ request: CreditRequest, from owner: NodeID, at now: Instant, into responses: inout [Response]
     ) {
         guard var queue = queues[request.queue] else {
             let waiter = Waiter(owner: owner, number: request.number, wanted: 0, until: now)
@@ -106,7 +107,7 @@ public struct QueueHome: Sendable {
         guard request.number > queue.lastRequestNumbers[owner] ?? 0 else { return }
         queue.lastRequestNumbers[owner] = request.number
         queue.granted[owner] = nil
-        queue.bucket?.putBack(request.unused, at: now)
+        queue.bucket?.refundTokens(request.unused, at: now)
         for held in request.leaseCounts {
             guard let term = ledgers[held.ledger] else { continue }
             queue.held[held.ledger] = held.count
@@ -124,38 +125,42 @@ public struct QueueHome: Sendable {
             queuesWithWaiters.insert(request.queue)
         }
         queues[request.queue] = queue
-        serveWaiters(request.queue, at: now, into: &responses)
+        respondToWaitingOwners(ofQueue: request.queue, at: now, into: &responses)
     }
 
-    /// When a waiting request times out or the next token becomes available, or nil if no owner is waiting.
+    /// The earliest time at which a waiting credit request times out or can be served with a new rate limit token. Nil
+    /// if no request is waiting.
     public var nextDeadline: Instant? {
         queuesWithWaiters.lazy.compactMap { name -> Instant? in
             guard let queue = queues[name], let end = queue.waiting.lazy.map(\.until).min() else { return nil }
-            guard let token = queue.bucket?.nextTokenAt, spareConcurrency(queue) > 0 else { return end }
+            guard let token = queue.bucket?.nextTokenAt, remainingConcurrency(of: queue) > 0 else { return end }
             return min(end, token)
         }.min()
     }
 
-    public mutating func serveAllWaiters(at now: Instant, into responses: inout [Response]) {
-        for name in queuesWithWaiters.sorted() { serveWaiters(name, at: now, into: &responses) }
+    public mutating func respondToAllWaitingOwners(at now: Instant, into responses: inout [Response]) {
+        for name in queuesWithWaiters.sorted() { respondToWaitingOwners(ofQueue: name, at: now, into: &responses) }
     }
 
-    private mutating func serveWaiters(_ name: String, at now: Instant, into responses: inout [Response]) {
+    private mutating func respondToWaitingOwners(
+        ofQueue name: String, at now: Instant, into responses: inout [Response]
+    ) {
         guard var queue = queues[name] else { return }
         while let first = queue.waiting.first {
             let tokens = queue.bucket?.availableTokens(at: now) ?? .max
-            let available = min(tokens, spareConcurrency(queue))
+            let available = min(tokens, remainingConcurrency(of: queue))
             guard available > 0 else { break }
             let waiting = UInt64(queue.waiting.count)
             let credits = UInt32(min(UInt64(first.wanted), (available - 1) / waiting + 1))
-            queue.bucket?.take(credits)
+            queue.bucket?.consumeTokens(credits)
             if queue.rules.concurrency != nil { queue.granted[first.owner] = credits }
             queue.waiting.removeFirst()
             responses.append(
                 Response(queue: name, owner: first.owner, grant: CreditGrant(number: first.number, credits: credits)))
         }
         let shortage: CreditShortage =
-            spareConcurrency(queue) > 0 ? .rate : hasAllLeaseReports(queue) ? .concurrency : .learning
+            remainingConcurrency(of: queue) > 0
+            ? .rate : hasLeaseReportsFromAllLedgers(for: queue) ? .concurrency : .learning
         for waiter in queue.waiting where waiter.until <= now {
             responses.append(Self.makeRejection(for: waiter, queue: name, shortage: shortage))
         }
@@ -170,14 +175,15 @@ public struct QueueHome: Sendable {
             grant: CreditGrant(number: waiter.number, credits: 0, shortage: shortage))
     }
 
-    private func hasAllLeaseReports(_ queue: Queue) -> Bool {
+    private func hasLeaseReportsFromAllLedgers(for queue: Queue) -> Bool {
         ledgers.allSatisfy { queue.reportedTerms[$0.key] == $0.value }
     }
 
-    /// Returns the number of additional tasks that the concurrency limit allows.
-    private func spareConcurrency(_ queue: Queue) -> UInt64 {
+    /// Returns how many more tasks the queue's concurrency limit allows to start. Returns `.max` if there is no limit,
+    /// and 0 until all ledgers have reported their leases.
+    private func remainingConcurrency(of queue: Queue) -> UInt64 {
         guard let limit = queue.rules.concurrency else { return .max }
-        guard hasAllLeaseReports(queue) else { return 0 }
+        guard hasLeaseReportsFromAllLedgers(for: queue) else { return 0 }
         let held = queue.held.values.reduce(UInt64(0)) { $0 + UInt64($1) }
         let granted = queue.granted.values.reduce(UInt64(0)) { $0 + UInt64($1) }
         return UInt64(limit) > held + granted ? UInt64(limit) - held - granted : 0
@@ -189,7 +195,7 @@ struct TokenBucket: Sendable {
     /// Nanoseconds between two tokens.
     private let interval: Int64
     private let burst: Int64
-    /// The arrival time of the last token that was taken. All tokens that have arrived since are available.
+    /// The time at which the most recently consumed token was generated. All tokens generated since then are available.
     private var lastTakenAt: Instant
 
     /// Creates an empty bucket.
@@ -201,7 +207,7 @@ struct TokenBucket: Sendable {
         lastTakenAt = now
     }
 
-    /// When the next token arrives, as of the last call to `available(at:)`.
+    /// When the next token becomes available, as computed by the last call to `availableTokens(at:)`.
     private(set) var nextTokenAt = Instant.zero
 
     mutating func availableTokens(at now: Instant) -> UInt64 {
@@ -211,16 +217,16 @@ struct TokenBucket: Sendable {
         return UInt64(count)
     }
 
-    mutating func take(_ count: UInt32) { lastTakenAt += .nanoseconds(interval * Int64(count)) }
+    mutating func consumeTokens(_ count: UInt32) { lastTakenAt += .nanoseconds(interval * Int64(count)) }
 
-    mutating func putBack(_ count: UInt32, at now: Instant) {
+    mutating func refundTokens(_ count: UInt32, at now: Instant) {
         lastTakenAt = max(
             lastTakenAt - .nanoseconds(interval * min(Int64(count), burst)), now - .nanoseconds(interval * burst))
     }
 }
 
 extension Limits {
-    /// Returns how many tasks an idle queue may start at once: a tenth of a second's worth, and at least one. `rate` is
-    /// in thousandths of a start per second.
+    /// Returns how many tasks an idle rate-limited queue may start at once: the number that its rate allows in 0.1 s,
+    /// and at least one. `rate` is in thousandths of a start per second.
     public static func burstSize(forRate rate: UInt32) -> UInt32 { max(1, (rate + 9999) / 10_000) }
 }

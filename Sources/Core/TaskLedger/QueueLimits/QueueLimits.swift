@@ -1,35 +1,38 @@
 import ApusPrimitives
 
-/// The rules of queues, and the credits that an owner holds for them. See `ReadyScheduler`.
+/// The rules of all queues, and the credits (permissions to start a task) that this owner holds for queues with a rate
+/// or concurrency limit. See `ReadyScheduler`.
 ///
-/// This type knows no tasks. The owner blocks or unblocks a queue whose credits have changed
-/// (`ReadyScheduler.updateBlockedState`).
+/// This type does not track tasks. After a queue's credits change, the owner must block or unblock the queue
+/// (`ReadyScheduler.refreshBlockedState`).
 struct QueueLimits: Sendable {
     private struct Credits: Sendable {
         var count = 0
         var until = Instant.zero
-        /// The number of the last request.
+        /// The sequence number of the last credit request for this queue.
         var number: UInt64 = 0
         var isRequestInFlight = false
         var unused: UInt32 = 0
         var shortage: CreditShortage?
-        /// The earliest time for the next request, after a request has failed.
+        /// The earliest time for the next credit request. Set after a request has failed.
         var retryAt = Instant.zero
 
         /// Marks the remaining credits as unused, so that the next request returns them.
-        mutating func markUnused() {
+        mutating func markRemainingCreditsUnused() {
             unused += UInt32(count)
             count = 0
         }
     }
 
-    /// The rules of the queues that have any. Call `invalidateCredits` after each change.
+    /// The rules of each queue that has non-default settings. Call `invalidateCreditsReturningLimitedQueues` after each
+    /// change.
     var rules: [String: QueueRules] = [:]  // Bound: one entry per configured queue.
     /// The credits of each queue that has a rate or concurrency limit.
     private var credits: [String: Credits] = [:]  // Bound: one entry per configured queue.
-    /// The limited queues that have ready tasks but no credits.
+    /// The queues with a rate or concurrency limit that have ready tasks but no credits to start them.
     private var starved: Set<String> = []  // Bound: one entry per configured queue.
-    /// The queues whose homes need a report of this owner's leases or unused credits.
+    /// The queues for which this owner must report its leases or unused credits to the node that enforces the queue's
+    /// limits.
     private var pendingReports: Set<String> = []  // Bound: one entry per configured queue.
     private var queuesWithCredits: Set<String> = []  // Bound: one entry per configured queue.
     private var lastRequestNumber: UInt64 = 0
@@ -37,17 +40,17 @@ struct QueueLimits: Sendable {
     var needsCredits: Bool { !credits.isEmpty }
     var hasPendingReports: Bool { !pendingReports.isEmpty }
     var mayRequestCredits: Bool { needsCredits && (!starved.isEmpty || hasPendingReports) }
-    /// The queues that may need to send a request or a report, sorted by name.
+    /// The queues that may need a credit request or a lease report to be sent, sorted by name.
     var requestingQueues: [String] { starved.union(pendingReports).sorted() }
 
-    func isPaused(_ queue: String) -> Bool { rules[queue]?.isPaused == true }
+    func isPaused(queue: String) -> Bool { rules[queue]?.isPaused == true }
 
-    func lacksCredits(_ queue: String) -> Bool {
+    func lacksCredits(queue: String) -> Bool {
         rules[queue]?.isLimited == true && (credits[queue]?.count ?? 0) == 0
     }
 
-    mutating func updateStarvation(_ queue: String, hasReady: Bool) {
-        if hasReady, lacksCredits(queue), !isPaused(queue) {
+    mutating func refreshCreditStarvation(ofQueue queue: String, hasReadyTasks: Bool) {
+        if hasReadyTasks, lacksCredits(queue: queue), !isPaused(queue: queue) {
             starved.insert(queue)
         } else {
             starved.remove(queue)
@@ -59,8 +62,9 @@ struct QueueLimits: Sendable {
         starved.contains(queue) ? credits[queue]?.shortage ?? .learning : nil
     }
 
-    /// Discards all credits and requests in flight, and returns the limited queues, sorted by name.
-    mutating func invalidateCredits() -> [String] {
+    /// Discards all credits and credit requests in flight. Returns the names of the queues that have a rate or
+    /// concurrency limit, sorted.
+    mutating func invalidateCreditsReturningLimitedQueues() -> [String] {
         for queue in credits.keys.sorted() where rules[queue]?.isLimited != true { credits[queue] = nil }
         pendingReports = []
         for (queue, rules) in rules where rules.isLimited {
@@ -76,37 +80,39 @@ struct QueueLimits: Sendable {
         return credits.keys.sorted()
     }
 
-    /// Uses one credit, and returns whether it was the queue's last one.
-    mutating func useCredit(_ queue: String) -> Bool {
+    /// Uses one of the queue's credits to start a task, and returns whether no credits remain.
+    mutating func consumeCreditAndReturnIfLast(forQueue queue: String) -> Bool {
         guard let count = credits[queue]?.count else { return false }
         credits[queue]?.count = max(0, count - 1)
         if count <= 1 { queuesWithCredits.remove(queue) }
         return count <= 1
     }
 
-    /// Schedules a report to the home after a lease has ended, if the queue has a concurrency limit.
-    mutating func handleLeaseEnd(of queue: String) {
+    /// Schedules a report of this owner's lease count after a lease has ended. Does nothing unless the queue has a
+    /// concurrency limit.
+    mutating func scheduleLeaseCountReport(forQueue queue: String) {
         if needsCredits, rules[queue]?.hasConcurrency == true { pendingReports.insert(queue) }
     }
 
-    /// Discards expired credits, and returns their queues, sorted by name.
-    mutating func expireCredits(at now: Instant) -> [String] {
+    /// Discards expired credits, and returns the sorted names of the queues that held them.
+    mutating func expireCreditsReturningQueues(at now: Instant) -> [String] {
         guard !queuesWithCredits.isEmpty else { return [] }
         let old = queuesWithCredits.sorted().filter { credits[$0].map { $0.until <= now } ?? false }
-        for queue in old { credits[queue]?.markUnused() }
+        for queue in old { credits[queue]?.markRemainingCreditsUnused() }
         queuesWithCredits.subtract(old)
         pendingReports.formUnion(old)
         return old
     }
 
-    /// Returns the queue's next request without lease counts, or nil if no request is needed now.
+    /// Returns the queue's next credit request, or nil if no request is needed now. The caller must fill in the lease
+    /// counts.
     mutating func makeCreditRequest(count wanted: Int, forQueue queue: String, at now: Instant) -> CreditRequest? {
         guard var entry = credits[queue], entry.retryAt <= now,
             pendingReports.contains(queue) || wanted > 0 && !entry.isRequestInFlight
         else { return nil }
-        // Return any remaining credits, because the new request invalidates them and its lease counts do not include
-        // them.
-        entry.markUnused()
+        // Return any remaining credits as unused. The new request invalidates them, and the lease counts that it
+        // reports do not include them.
+        entry.markRemainingCreditsUnused()
         queuesWithCredits.remove(queue)
         pendingReports.remove(queue)
         lastRequestNumber += 1
@@ -120,11 +126,14 @@ struct QueueLimits: Sendable {
         return request
     }
 
-    /// Applies the home's response, and returns whether it belongs to the request in flight.
-    mutating func acceptGrant(_ grant: CreditGrant?, of queue: String, number: UInt64, sent: Instant, at now: Instant)
+    /// Applies the response to a credit request. Returns false, and does nothing, if that request is no longer the one
+    /// in flight.
+    mutating func applyGrantIfCurrent(
+        _ grant: CreditGrant?, forQueue queue: String, requestNumber: UInt64, requestSentAt: Instant, at now: Instant
+    )
         -> Bool
     {
-        guard var entry = credits[queue], entry.number == number, entry.isRequestInFlight else { return false }
+        guard var entry = credits[queue], entry.number == requestNumber, entry.isRequestInFlight else { return false }
         entry.isRequestInFlight = false
         entry.shortage = grant.map(\.shortage) ?? .noHome
         if entry.shortage == .noHome {
@@ -136,7 +145,7 @@ struct QueueLimits: Sendable {
             // Record the reason for which the queue will wait once these credits are used.
             entry.shortage = rules[queue]?.hasRate == true ? .rate : .concurrency
             entry.count = Int(grant.credits)
-            entry.until = sent + Limits.creditLifetime
+            entry.until = requestSentAt + Limits.creditLifetime
             queuesWithCredits.insert(queue)
         }
         credits[queue] = entry

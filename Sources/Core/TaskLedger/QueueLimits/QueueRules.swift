@@ -1,6 +1,6 @@
 /// The settings of one queue that an owner enforces.
 public struct QueueRules: Hashable, Sendable {
-    /// Whether the queue is paused, so that none of its tasks start or are granted.
+    /// Whether the queue is paused, so that none of its tasks start on any node or worker.
     public var isPaused: Bool
     /// The queue's share of the starts while several queues have ready tasks of the same priority. The default is 1.
     public var weight: UInt16
@@ -26,6 +26,7 @@ public struct QueueRules: Hashable, Sendable {
         self.hasConcurrency = hasConcurrency
     }
 
-    /// Whether each start needs a credit from the queue's home.
+    /// Whether the queue has a rate or concurrency limit, so that each task start needs a credit from the node that
+    /// enforces the limit.
     var isLimited: Bool { hasRate || hasConcurrency }
 }

@@ -18,7 +18,8 @@ import ApusPrimitives
 ///
 /// A credit allows one start, and expires 1 s after it was requested.
 struct ReadyScheduler: Sendable {
-    /// The ready queue. The owner inserts and pops tasks, and reports each status change to `adjustReadyCount`.
+    /// The queue of ready tasks. The task owner inserts and pops tasks directly, and must call `adjustReadyCount` for
+    /// each status change.
     var ready: FilteredReadyQueue
     /// The number of tasks that could start on any executor, excluding tasks of blocked queues and fenced ledgers.
     private(set) var readyCount = 0
@@ -27,86 +28,93 @@ struct ReadyScheduler: Sendable {
     private(set) var limits = QueueLimits()
     private(set) var gates = TypeGates()
 
-    /// Creates a scheduler for a node that runs these task types (nil means all) in these queues (empty means all).
+    /// Creates a scheduler for a node that runs `taskTypes` (nil means all types) from `queues` (empty means all
+    /// queues).
     init(taskTypes: Set<String>?, queues: [String]) { ready = FilteredReadyQueue(serving: taskTypes, in: queues) }
 
     // MARK: Ready counts
 
-    mutating func adjustReadyCount(_ change: Int, of queue: String) {
+    mutating func adjustReadyCount(by change: Int, ofQueue queue: String) {
         let count = (readyCountByQueue[queue] ?? 0) + change
         invariant(count >= 0, "a queue's ready count is never negative")
         readyCountByQueue[queue] = count == 0 ? nil : count
-        if limits.needsCredits { limits.updateStarvation(queue, hasReady: count != 0) }
-        if !ready.isBlocked(queue) { readyCount += change }
+        if limits.needsCredits { limits.refreshCreditStarvation(ofQueue: queue, hasReadyTasks: count != 0) }
+        if !ready.isBlocked(queue: queue) { readyCount += change }
         invariant(readyCount >= 0, "the total ready count is never negative")
     }
 
-    /// Makes a ledger's tasks startable and counts them, after its fencing delay has ended.
+    /// Makes a ledger's ready tasks startable, and adds them to the ready counts. Called when the wait after a failover
+    /// (the fencing delay) has ended.
     mutating func endFencingDelay(of ledger: LedgerID, readyCounts: [String: Int]) {
-        ready.setFenced(false, ledger)
-        for (queue, count) in readyCounts.sorted(by: { $0.key < $1.key }) { adjustReadyCount(count, of: queue) }
+        ready.setFenced(false, ledger: ledger)
+        for (queue, count) in readyCounts.sorted(by: { $0.key < $1.key }) {
+            adjustReadyCount(by: count, ofQueue: queue)
+        }
     }
 
     /// Removes the ready and running tasks of a ledger that this node no longer owns.
     mutating func removeTasks(of owned: OwnedLedger) {
         if owned.fencedUntil == nil {
             for (queue, count) in owned.readyCountByQueue.sorted(by: { $0.key < $1.key }) {
-                adjustReadyCount(-count, of: queue)
+                adjustReadyCount(by: -count, ofQueue: queue)
             }
         }
         ready.removeAll(of: owned.primary.id)
-        gates.removeRunningTasks(of: owned.primary.id, ready: &ready)
+        gates.removeRunningTasks(of: owned.primary.id, readyQueue: &ready)
     }
 
     // MARK: Queue limits
 
     /// Applies the queue settings of a new view. Queues that are not listed use the defaults.
-    mutating func setQueueRules(_ new: [String: QueueRules]) {
+    mutating func setQueueRules(_ newRules: [String: QueueRules]) {
         let old = limits.rules
-        limits.rules = new
-        for queue in Set(old.keys).union(new.keys).sorted() where old[queue] != new[queue] {
-            ready.setShare(new[queue].flatMap { $0.weight == 1 ? nil : $0.weight }, of: queue)
-            updateBlockedState(of: queue)
+        limits.rules = newRules
+        for queue in Set(old.keys).union(newRules.keys).sorted() where old[queue] != newRules[queue] {
+            ready.setSchedulingWeight(newRules[queue].flatMap { $0.weight == 1 ? nil : $0.weight }, ofQueue: queue)
+            refreshBlockedState(ofQueue: queue)
         }
-        for queue in limits.invalidateCredits() { updateBlockedState(of: queue) }
+        for queue in limits.invalidateCreditsReturningLimitedQueues() { refreshBlockedState(ofQueue: queue) }
     }
 
     /// Blocks or unblocks a queue in the ready queue, depending on whether it is paused or lacks credits.
-    private mutating func updateBlockedState(of queue: String) {
-        let isPaused = limits.isPaused(queue)
-        let isBlocked = isPaused || limits.lacksCredits(queue)
-        limits.updateStarvation(queue, hasReady: readyCountByQueue[queue] != nil)
-        guard isBlocked != ready.isBlocked(queue) else { return }
+    private mutating func refreshBlockedState(ofQueue queue: String) {
+        let isPaused = limits.isPaused(queue: queue)
+        let isBlocked = isPaused || limits.lacksCredits(queue: queue)
+        limits.refreshCreditStarvation(ofQueue: queue, hasReadyTasks: readyCountByQueue[queue] != nil)
+        guard isBlocked != ready.isBlocked(queue: queue) else { return }
         readyCount += (readyCountByQueue[queue] ?? 0) * (isBlocked ? -1 : 1)
-        ready.setBlocked(isBlocked, queue)
+        ready.setBlocked(isBlocked, queue: queue)
     }
 
-    /// Uses one credit for a leased task, and blocks the queue if that was the last credit.
+    /// Uses one of the queue's credits for a task that was just leased, and blocks the queue if no credits remain.
     mutating func consumeCredit(forQueue queue: String) {
-        if limits.useCredit(queue) { updateBlockedState(of: queue) }
+        if limits.consumeCreditAndReturnIfLast(forQueue: queue) { refreshBlockedState(ofQueue: queue) }
     }
 
-    /// Discards expired credits, and blocks their queues.
+    /// Discards expired credits, and blocks the queues that held them.
     mutating func expireCredits(at now: Instant) {
-        for queue in limits.expireCredits(at: now) { updateBlockedState(of: queue) }
+        for queue in limits.expireCreditsReturningQueues(at: now) { refreshBlockedState(ofQueue: queue) }
     }
 
-    /// Returns the requests for up to `spare` credits per queue, with the lease counts of `ledgers`.
-    mutating func takeCreditRequests(spare: Int, ledgers: [OwnedLedger], at now: Instant) -> [CreditRequest] {
+    /// Returns the credit requests to send now. Each request is for at most `spareCapacity` task starts, and reports
+    /// the queue's leases in `ledgers` if the queue has a concurrency limit.
+    mutating func takeCreditRequests(spareCapacity: Int, ledgers: [OwnedLedger], at now: Instant) -> [CreditRequest] {
         guard limits.mayRequestCredits else { return [] }
         expireCredits(at: now)
         var requests: [CreditRequest] = []
         for queue in limits.requestingQueues {
-            let wanted = limits.isPaused(queue) ? 0 : min(readyCountByQueue[queue] ?? 0, spare)
+            let wanted = limits.isPaused(queue: queue) ? 0 : min(readyCountByQueue[queue] ?? 0, spareCapacity)
             guard var request = limits.makeCreditRequest(count: wanted, forQueue: queue, at: now) else { continue }
-            if limits.rules[queue]?.hasConcurrency == true { request.leaseCounts = leaseCounts(of: queue, in: ledgers) }
+            if limits.rules[queue]?.hasConcurrency == true {
+                request.leaseCounts = leaseCounts(ofQueue: queue, in: ledgers)
+            }
             requests.append(request)
-            updateBlockedState(of: queue)
+            refreshBlockedState(ofQueue: queue)
         }
         return requests
     }
 
-    private func leaseCounts(of queue: String, in ledgers: [OwnedLedger]) -> [CreditRequest.LeaseCount] {
+    private func leaseCounts(ofQueue queue: String, in ledgers: [OwnedLedger]) -> [CreditRequest.LeaseCount] {
         ledgers.map { owned in
             let counts = owned.primary.state.queues.statusCounts[queue]
             return CreditRequest.LeaseCount(
@@ -115,45 +123,50 @@ struct ReadyScheduler: Sendable {
         }
     }
 
-    /// Handles the home's response to the request that was sent at `sent`. `grant` is nil if no response arrived.
-    mutating func acceptGrant(
-        _ grant: CreditGrant?, of queue: String, number: UInt64, sent: Instant, at now: Instant
+    /// Applies the response to a credit request, and unblocks the queue if credits were granted. `grant` is nil if no
+    /// response arrived.
+    mutating func applyCreditGrant(
+        _ grant: CreditGrant?, forQueue queue: String, requestNumber: UInt64, requestSentAt: Instant, at now: Instant
     ) {
-        guard limits.acceptGrant(grant, of: queue, number: number, sent: sent, at: now) else { return }
-        updateBlockedState(of: queue)
+        guard
+            limits.applyGrantIfCurrent(
+                grant, forQueue: queue, requestNumber: requestNumber, requestSentAt: requestSentAt, at: now)
+        else { return }
+        refreshBlockedState(ofQueue: queue)
         expireCredits(at: now)
     }
 
-    mutating func handleLeaseEnd(of queue: String) { limits.handleLeaseEnd(of: queue) }
+    mutating func scheduleLeaseCountReport(forQueue queue: String) { limits.scheduleLeaseCountReport(forQueue: queue) }
 
     // MARK: Type limits
 
-    /// Applies the type rules of a new view, and counts the tasks of those types that are running in `ledgers`.
-    mutating func setTypeRules(_ new: [String: TypeRules], ledgers: [OwnedLedger]) {
+    /// Applies the task type rules of a new view, and recounts the running tasks of those types in `ledgers`.
+    mutating func setTypeRules(_ newRules: [String: TypeRules], ledgers: [OwnedLedger]) {
         var running: [String: [TaskID: LedgerID]] = [:]
-        for ledger in new.isEmpty ? [] : ledgers {
+        for ledger in newRules.isEmpty ? [] : ledgers {
             for id in ledger.primary.state.leased {
-                guard let type = ledger.primary.state[id]?.spec.type, new[type] != nil else { continue }
+                guard let type = ledger.primary.state[id]?.spec.type, newRules[type] != nil else { continue }
                 running[type, default: [:]][id] = ledger.primary.id
             }
         }
-        gates.setRules(new, running: running, ready: &ready)
+        gates.setRules(newRules, runningTasksByType: running, readyQueue: &ready)
     }
 
-    /// Updates the running tasks of a type after a task was leased or its lease ended.
-    mutating func updateRunningTasksOfType(for record: TaskRecord, in ledger: LedgerID) {
-        gates.updateRunningTasks(record, in: ledger, ready: &ready)
+    /// Updates the count of running tasks of the record's type, after the task was leased or its lease ended.
+    mutating func recordLeaseChangeForTypeLimits(of record: TaskRecord, in ledger: LedgerID) {
+        gates.updateRunningTasks(for: record, in: ledger, readyQueue: &ready)
     }
 
     /// Updates the type's circuit breaker after an attempt has ended.
-    mutating func recordAttemptResult(of type: String, hasFailed: Bool, at now: Instant) {
-        gates.recordAttemptResult(of: type, hasFailed: hasFailed, at: now, ready: &ready)
+    mutating func recordAttemptResult(ofTaskType type: String, hasFailed: Bool, at now: Instant) {
+        gates.recordAttemptResult(ofType: type, hasFailed: hasFailed, at: now, readyQueue: &ready)
     }
 
-    mutating func endExpiredCooldowns(at now: Instant) { gates.endExpiredCooldowns(at: now, ready: &ready) }
+    mutating func endExpiredBreakerCooldowns(at now: Instant) { gates.endExpiredCooldowns(at: now, readyQueue: &ready) }
 
-    /// Returns the wait reason of ready tasks. A limited queue always counts as being at its limit, because it holds
-    /// credits only briefly and the counts would otherwise flicker.
+    /// Returns why ready tasks of this queue and type are waiting. A queue with a rate or concurrency limit is always
+    /// reported as being at its limit, because it holds credits only briefly and the reported reason would otherwise
+    /// flicker.
     func waitReasonForReadyTasks(queue: String, type: String) -> WaitReason {
         if let gate = gates.byType[type], gate.isBlocked { return gate.breakerState == nil ? .limit : .breaker }
         return limits.rules[queue]?.isLimited == true ? .limit : .free

@@ -3,12 +3,15 @@ public import ApusPrimitives
 /// Enforces the length limits of queues, and passes the other queue and type settings to `ReadyScheduler`.
 extension TaskOwner {
     /// Applies the queue settings of a new view. Queues that are not listed use the defaults.
-    public mutating func setQueueRules(_ new: [String: QueueRules]) { scheduler.setQueueRules(new) }
+    public mutating func setQueueRules(_ newRules: [String: QueueRules]) { scheduler.setQueueRules(newRules) }
 
     /// Applies the type rules of a new view. Types that are not listed have no limits.
-    public mutating func setTypeRules(_ new: [String: TypeRules]) { scheduler.setTypeRules(new, ledgers: ledgers) }
+    public mutating func setTypeRules(_ newRules: [String: TypeRules]) {
+        scheduler.setTypeRules(newRules, ledgers: ledgers)
+    }
 
-    /// The breakers that are open or half-open, sorted by type, with the queues in which tasks wait for them.
+    /// The circuit breakers that are open or half-open, sorted by task type, each with the queues that have ready tasks
+    /// of that type.
     public var openBreakers: [(type: String, state: BreakerState, queues: [String])] {
         scheduler.gates.byType.compactMap { type, gate in
             gate.breakerState.map { (type, $0, scheduler.ready.queues(containingType: type)) }
@@ -18,18 +21,21 @@ extension TaskOwner {
 
     // MARK: Credits
 
-    /// Returns the credit requests and lease reports that must be sent to queue homes now.
+    /// Returns the credit requests and lease reports that must now be sent to the nodes that enforce queue limits.
     ///
-    /// - Parameter spare: The number of tasks that could start now, on this node or on waiting thieves.
-    public mutating func takeCreditRequests(spare: Int, at now: Instant) -> [CreditRequest] {
-        scheduler.takeCreditRequests(spare: isPaused ? 0 : spare, ledgers: ledgers, at: now)
+    /// - Parameter spareCapacity: The number of tasks that could start now, on this node or on nodes that are waiting
+    ///   to steal tasks.
+    public mutating func takeCreditRequests(spareCapacity: Int, at now: Instant) -> [CreditRequest] {
+        scheduler.takeCreditRequests(spareCapacity: isPaused ? 0 : spareCapacity, ledgers: ledgers, at: now)
     }
 
-    /// Handles the home's response to the request that was sent at `sent`. `grant` is nil if no response arrived.
+    /// Applies the response to a request for credits to start tasks of a limited queue. `grant` is nil if no response
+    /// arrived.
     public mutating func receive(
-        _ grant: CreditGrant?, of queue: String, number: UInt64, sent: Instant, at now: Instant
+        _ grant: CreditGrant?, forQueue queue: String, requestNumber: UInt64, requestSentAt: Instant, at now: Instant
     ) {
-        scheduler.acceptGrant(grant, of: queue, number: number, sent: sent, at: now)
+        scheduler.applyCreditGrant(
+            grant, forQueue: queue, requestNumber: requestNumber, requestSentAt: requestSentAt, at: now)
     }
 
     // MARK: Length limits
@@ -64,7 +70,7 @@ extension TaskOwner {
     }
 
     /// Returns the queue's remaining capacity, or nil if the queue has no limit.
-    private func remainingQueueCapacity(of queue: String) -> QueueCapacity? {
+    private func remainingCapacity(ofQueue queue: String) -> QueueCapacity? {
         guard let rules = scheduler.limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else {
             return nil
         }
@@ -75,7 +81,8 @@ extension TaskOwner {
             isEmpty: length == 0 && rules.maxBytes != 0)
     }
 
-    /// Returns the first queue that lacks capacity for its tasks in `specs`, and how many of those tasks fit.
+    /// Returns the first queue that cannot hold all of its tasks in `specs`, and how many of those tasks fit. Returns
+    /// nil if all tasks fit.
     func firstQueueWithoutCapacity(for specs: [TaskSpec]) -> (queue: String, capacity: Int)? {
         let count = prefixLengthWithinQueueLimits(of: specs)
         guard count < specs.count else { return nil }
@@ -88,7 +95,7 @@ extension TaskOwner {
         guard !scheduler.limits.rules.isEmpty else { return specs.count }
         var capacities: [String: QueueCapacity?] = [:]
         for (position, spec) in specs.enumerated() {
-            if capacities[spec.queue] == nil { capacities[spec.queue] = .some(remainingQueueCapacity(of: spec.queue)) }
+            if capacities[spec.queue] == nil { capacities[spec.queue] = .some(remainingCapacity(ofQueue: spec.queue)) }
             if capacities[spec.queue]??.tryReserveTask(bytes: spec.cost) == false { return position }
         }
         return specs.count

@@ -11,36 +11,41 @@ struct Follower: Sendable {
         case probing(isProbeInFlight: Bool)
         /// All entries up to `sent` have been sent.
         case streaming(sent: LogPosition)
-        /// The replica's ledger is being replaced by a full copy. The rest of the scan and the entries after `sent`
-        /// remain to be sent. A nil scan means that no chunk has been sent yet.
+        /// The replica's ledger is being replaced by a full copy. The `LedgerScan` tracks the tasks that remain to be
+        /// sent, and is nil before the first chunk. Entries after `sent` also remain to be sent.
         case copying(LedgerScan?, sent: LogPosition)
     }
 
     let holder: StoreHolder
-    /// Whether the view lists the replica as a backup replica. Otherwise it is a learner.
+    /// Whether the view lists the replica as a backup replica. If false, the replica is a learner that is still
+    /// catching up.
     var isBackup: Bool
     var progress = Progress.probing(isProbeInFlight: false)
-    /// The number of the full copy that is being sent to the replica, if any.
+    /// The number that identifies the latest full copy sent to the replica, or 0 if none was sent.
     var copyNumber: UInt64 = 0
     /// The sequence number up to which the replica has acknowledged entries in the current term.
     var acknowledged: UInt64 = 0
     var requestsInFlight = 0
-    /// Increases whenever the requests in flight are abandoned, so that their late replies are ignored.
+    /// A counter that increases whenever the requests in flight are abandoned, so that late replies to them can be
+    /// ignored.
     var epoch: UInt32 = 0
     /// When the link went down or a request first failed. Nil if the replica is healthy.
     var failingSince: Instant?
-    /// Since when requests have been in flight without a response, and how many checks have observed that.
+    /// When the current wait for a response was first observed, and the number of timeout checks during that wait. Nil
+    /// if no wait has been observed since the last response.
     var pendingResponse: (since: Instant, checks: Int)?
     /// The extra time that a response may take because of the network round trip.
     var roundTripAllowance = Duration.zero
-    /// Whether the replica has lost acknowledged entries. A view must remove it until it has caught up again.
+    /// Whether the replica has lost entries that it had acknowledged. A new view must then remove it from the backup
+    /// replicas until it has caught up again.
     var hasLostEntries = false
 
-    /// Counts one check, and returns whether requests have been waiting for longer than `timeout`.
+    /// Records one timeout check, and returns whether requests have been waiting for a response for longer than
+    /// `timeout`.
     ///
-    /// Several checks are required, because a process that resumes after a pause sees its old requests just before
-    /// their responses.
-    mutating func checkUnresponsive(at now: Instant, longerThan timeout: Duration) -> Bool {
+    /// The result is true only after several checks. A primary that resumes after a pause would otherwise see old
+    /// requests as timed out, just before it reads their responses.
+    mutating func pollIsUnresponsive(at now: Instant, longerThan timeout: Duration) -> Bool {
         guard requestsInFlight > 0 else {
             pendingResponse = nil
             return false

@@ -3,12 +3,15 @@ import DequeModule
 
 /// A message that a primary needs to send to a replica or to the voters.
 public enum ReplicationEffect: Sendable {
-    /// Send an append request. Pass the reply to `handle`, or report a failure to `handleRequestFailure`.
+    /// Send an append request to a replica. The caller passes the reply to `handleReply`, or reports a failure to
+    /// `handleRequestFailure`.
     case append(AppendRequest, to: StoreHolder, epoch: UInt32)
     case copy(CopyRequest, to: StoreHolder, epoch: UInt32)
-    /// Request that the voters list the learner as a backup replica. The request is valid only in `view` (rule R2).
+    /// Request that the voters promote the learner to a backup replica. The request is valid only in `view`, because
+    /// commits wait for the learner only during that view (rule R2).
     case requestPromotion(LedgerID, Term, learner: StoreHolder, view: UInt64)
-    /// The learner failed while its promotion was pending, so a new view is needed even if nothing else changes.
+    /// Report to the voters that the learner failed while its promotion was pending. Commits wait for the learner until
+    /// the next view, so a new view is needed even if nothing else changes.
     case promotionFailed(LedgerID, Term, learner: StoreHolder, view: UInt64)
     /// Request that the voters remove a backup replica that is disconnected or lags behind.
     case unreachable(LedgerID, Term, backup: StoreHolder, view: UInt64)
@@ -40,11 +43,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     public private(set) var viewNumber: UInt64
     public private(set) var committed: UInt64
     private(set) var followers: [Follower] = []
-    /// The learner whose promotion was requested from the voters in this view.
+    /// The learner whose promotion was requested from the voters in this view. Nil if no promotion is pending.
     private var promotionCandidate: StoreHolder?
     private var hasPromotionFailed = false
-    /// A learner that commits wait for, because under constant load it would always lack the latest commit. No
-    /// promotion is pending, so commits stop waiting as soon as the learner is unreachable.
+    /// A learner that has nearly caught up, or nil if there is none. Commits wait for this learner, because under
+    /// constant load it would otherwise never catch up. Its promotion is not requested yet, so commits stop waiting as
+    /// soon as it becomes unreachable.
     private var nearlyCaughtUpLearner: StoreHolder?
     /// The sequence number of the last entry from an earlier term.
     private let lastInheritedSequence: UInt64
@@ -62,30 +66,32 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// The maximum number of tasks in one chunk of a full copy.
     private let tasksPerPart: Int
 
-    /// Creates the primary of `copy` for `term`, which the view `viewNumber` assigned to this node.
+    /// Creates the primary for the ledger `copy`. The view with number `viewNumber` made this node the primary for
+    /// `term`.
     public init(_ copy: LedgerCopy, term: Term, viewNumber: UInt64, tasksPerPart: Int = Limits.tasksPerStep) {
         precondition(term > copy.last.term, "a term is served once")
         self.copy = copy
-        self.copy.observeTerm(term)
+        self.copy.raiseHighestTerm(to: term)
         self.term = term
         self.viewNumber = viewNumber
         self.tasksPerPart = tasksPerPart
         lastInheritedSequence = copy.last.sequence
         // The inherited entries were already passed to the journal. The caller reports when they are durable.
         written = copy.last.sequence
-        // Inherited entries beyond this point commit once the current backup replicas have them.
+        // Entries from earlier terms that are not yet committed will commit once the current backup replicas have them.
         committed = copy.committed
     }
 
-    /// The replica that this node keeps when it steps down.
+    /// The copy of the ledger that this node keeps as a replica when it stops being the primary.
     var copyAfterStepDown: LedgerCopy {
         var copyAfterStepDown = copy
-        copyAfterStepDown.recordPrimaryTerm(in: term)
+        copyAfterStepDown.recordStepDown(fromTerm: term)
         return copyAfterStepDown
     }
 
     public var id: LedgerID { copy.id }
-    /// The ledger's state, borrowed in place. A retained copy would trigger copy-on-write when the ledger changes.
+    /// The ledger's state, borrowed without copying. Do not store the value, because the next change to the ledger
+    /// would then trigger copy-on-write.
     public var state: LedgerState { _read { yield copy.state } }
 
     /// The backup replicas that the view lists, which hold every committed entry.
@@ -96,7 +102,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         follower.isBackup || follower.holder == promotionCandidate || follower.holder == nearlyCaughtUpLearner
     }
 
-    /// Whether too many entries or bytes are uncommitted to accept new work.
+    /// Whether the uncommitted entries exceed their count or size limit, so that new work must be rejected.
     public var isCongested: Bool {
         copy.last.sequence - committed > UInt64(Limits.uncommittedEntries) || uncommittedCost > Limits.uncommittedBytes
     }
@@ -106,16 +112,18 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Appends an event. `takeCommitted` returns `action` once the entry is committed.
     public mutating func append(_ event: LedgerEvent, then action: Action? = nil) {
         invariant(
-            passesLeaseCheck(event), "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
+            isValidLeaseOrOtherEvent(event),
+            "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
         let position = copy.append(event, in: term)
         uncommittedCost += event.cost
         uncommittedSizes.append(event.cost)
         if let action { actions.append((position.sequence, action)) }
     }
 
-    /// Returns false for a lease of a task that is not pending, or whose fencing token is not the task's next token.
-    /// Runs, terms and attempts only increase, so the next token is greater than the earlier tokens of this ledger.
-    private func passesLeaseCheck(_ event: LedgerEvent) -> Bool {
+    /// Returns false if `event` is an invalid lease: the task is not pending, or the lease does not have the task's
+    /// next fencing token. Runs, terms and attempts only increase, so a valid lease has a greater token than the task's
+    /// earlier leases in this ledger.
+    private func isValidLeaseOrOtherEvent(_ event: LedgerEvent) -> Bool {
         guard case .leased(let task, let lease) = event else { return true }
         return state.tasks.withRecord(task) {
             $0.status == .pending && lease.token == FencingToken(run: $0.run, term: term, attempt: $0.attempts &+ 1)
@@ -127,8 +135,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         guard written < copy.last.sequence else { return [] }
         defer { written = copy.last.sequence }
         // The entries are still in memory: only committed entries are trimmed, and only durable entries are committed.
-        invariant(copy.hasEntries(after: written), "ledger \(id) dropped unwritten entries after \(written)")
-        return copy.entries(after: written) ?? []
+        invariant(copy.hasEntries(afterSequence: written), "ledger \(id) dropped unwritten entries after \(written)")
+        return copy.entries(afterSequence: written) ?? []
     }
 
     /// Whether some entries are not yet known to be durable in this node's journal.
@@ -140,18 +148,18 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Queues `action` until all entries appended so far are committed.
     public mutating func whenCommitted(_ action: Action) { actions.append((copy.last.sequence, action)) }
 
-    public mutating func markDue(_ id: TaskID) { copy.markDue(id) }
+    public mutating func markScheduledTaskDue(_ id: TaskID) { copy.markDue(id) }
 
-    mutating func pruneKeys(at now: Instant, upTo limit: Int) { copy.pruneKeys(at: now, upTo: limit) }
+    mutating func pruneExpiredKeys(at now: Instant, limit: Int) { copy.removeExpiredKeys(at: now, upTo: limit) }
 
-    /// Corrects whether an inherited task is blocked by its ordering key. See `LedgerState.repairLaneOrder`.
-    mutating func repairLaneOrder(of id: TaskID) { copy.repairLaneOrder(of: id) }
+    /// Recomputes whether a task inherited from an earlier term must wait for other tasks with the same ordering key.
+    mutating func repairOrderingKeyBlocking(of id: TaskID) { copy.repairOrderingKeyBlocking(of: id) }
 
     /// Advances the commit index, then removes and returns the actions of committed entries, in order.
     public mutating func takeCommitted() -> [Action] {
         let committedBefore = committed
         advanceCommitIndex()
-        if InvariantChecks.isEnabled { checkInvariants(committedBefore: committedBefore) }
+        if InvariantChecks.isEnabled { assertInvariants(previousCommitIndex: committedBefore) }
         var ready: [Action] = []
         while let first = actions.first, first.sequence <= committed {
             ready.append(first.action)
@@ -166,7 +174,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         return actions.map(\.action)
     }
 
-    /// Whether there is anything to write, send or commit. Most disk and replica acknowledgements leave nothing to do.
+    /// Whether any entry remains to be written, sent or committed. This is false after most disk and replica
+    /// acknowledgements.
     var hasPendingWork: Bool {
         written < copy.last.sequence || replicatedUpTo > committed
             || actions.first.map { $0.sequence <= committed } == true
@@ -193,18 +202,19 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         copy.commit(upTo: replicatedUpTo)
     }
 
-    /// Checks the commit rule (rule R2) and the log's bookkeeping after the commit index may have advanced.
-    private func checkInvariants(committedBefore: UInt64) {
+    /// Asserts that entries commit only once all listed replicas have them (rule R2), and that the log's counters are
+    /// consistent.
+    private func assertInvariants(previousCommitIndex: UInt64) {
         let last = copy.last.sequence
         invariant(
-            committed >= committedBefore && committed == copy.committed,
-            "ledger \(id) moved its commit index from \(committedBefore) to \(committed); its copy has \(copy.committed)"
+            committed >= previousCommitIndex && committed == copy.committed,
+            "ledger \(id) moved its commit index from \(previousCommitIndex) to \(committed); its copy has \(copy.committed)"
         )
         invariant(
             max(committed, durable) <= written && written <= last,
             "ledger \(id) has committed \(committed), synced \(durable) and written \(written) of \(last) entries")
         invariant(
-            committed == committedBefore
+            committed == previousCommitIndex
                 || committed <= durable && followers.allSatisfy { !$0.isBackup || $0.acknowledged >= committed },
             "ledger \(id) committed entry \(committed) before all listed replicas had it")
         invariant(
@@ -221,12 +231,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     // MARK: Replicas
 
-    /// Installs a view in which this node remains the primary in the same term. Pending requests to the voters become
-    /// invalid.
+    /// Applies a new view in which this node remains the primary in the same term. Pending promotion and removal
+    /// requests become invalid, because they name the previous view.
     public mutating func install(viewNumber: UInt64, backups: [StoreHolder]) {
         self.viewNumber = viewNumber
-        // Drop removed backup replicas and a learner that was not promoted (it may be draining). Otherwise their
-        // promotion would be requested again in every view.
+        // Drop the backup replicas that the view removed, and the learner if the view did not promote it (for example,
+        // because it is draining). Otherwise their promotion would be requested again in every view.
         let previousCandidate = promotionCandidate
         let removed = followers.filter { $0.isBackup && !backups.contains($0.holder) }.map(\.holder)
         removedBackups = (removedBackups + removed).filter { !backups.contains($0) }.suffix(Limits.replicas)
@@ -249,27 +259,28 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     public var learner: StoreHolder? { followers.first { !$0.isBackup }?.holder }
 
-    /// Learners that have failed, most recent last. Their disks may be full, so other nodes are tried first.
+    /// The learners that have failed, most recent last. Their disks may be full, so other nodes are preferred as the
+    /// next learner.
     private(set) var failedLearners: [NodeName] = []
     var slowBackups = SlowBackups()
     /// Backup replicas that a view removed in this term and has not listed again.
     private(set) var removedBackups: [StoreHolder] = []
 
-    /// Sends new entries to every connected follower, up to its request window.
+    /// Sends new entries to every connected follower, up to the limit on requests in flight.
     ///
-    /// - Parameter parts: The number of full-copy chunks that may be sent to all followers together. Decremented for
-    ///   each chunk.
+    /// - Parameter copyChunkBudget: The number of full-copy chunks that may be sent to all followers together.
+    ///   Decremented for each chunk.
     public mutating func replicateNewEntries(
-        isLinked: (NodeName) -> Bool, parts: inout Int, into effects: inout [ReplicationEffect]
+        isConnected: (NodeName) -> Bool, copyChunkBudget: inout Int, into effects: inout [ReplicationEffect]
     ) {
         hasMoreToCopy = false
-        for index in followers.indices where isLinked(followers[index].holder.name) {
-            fillRequestWindow(ofFollowerAt: index, parts: &parts, into: &effects)
+        for index in followers.indices where isConnected(followers[index].holder.name) {
+            sendUntilWindowIsFull(toFollowerAt: index, copyChunkBudget: &copyChunkBudget, into: &effects)
         }
     }
 
-    private mutating func fillRequestWindow(
-        ofFollowerAt index: Int, parts: inout Int, into effects: inout [ReplicationEffect]
+    private mutating func sendUntilWindowIsFull(
+        toFollowerAt index: Int, copyChunkBudget: inout Int, into effects: inout [ReplicationEffect]
     ) {
         while followers[index].requestsInFlight < Limits.replicationWindow {
             let holder = followers[index].holder
@@ -282,25 +293,25 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 effects.append(.append(makeAppendRequest(after: copy.last, entries: []), to: holder, epoch: epoch))
             case .streaming(let sent):
                 guard sent != copy.last else { return }
-                guard let entries = copy.entries(after: sent.sequence, within: .append) else {
-                    return startFullCopy(toFollowerAt: index, parts: &parts, into: &effects)
+                guard let entries = copy.entries(afterSequence: sent.sequence, within: .append) else {
+                    return startFullCopy(toFollowerAt: index, copyChunkBudget: &copyChunkBudget, into: &effects)
                 }
                 effects.append(.append(makeAppendRequest(after: sent, entries: entries), to: holder, epoch: epoch))
                 followers[index].progress = .streaming(sent: entries.last?.position ?? sent)
             case .copying(let scan, let sent):
                 if sent != copy.last, let scan {
-                    guard let entries = copy.entries(after: sent.sequence, within: .append) else {
-                        return startFullCopy(toFollowerAt: index, parts: &parts, into: &effects)
+                    guard let entries = copy.entries(afterSequence: sent.sequence, within: .append) else {
+                        return startFullCopy(toFollowerAt: index, copyChunkBudget: &copyChunkBudget, into: &effects)
                     }
                     effects.append(.append(makeAppendRequest(after: sent, entries: entries), to: holder, epoch: epoch))
                     followers[index].progress = .copying(scan, sent: entries.last?.position ?? sent)
-                } else if parts == 0 {
+                } else if copyChunkBudget == 0 {
                     hasMoreToCopy = true
                     return
                 } else {
                     effects.append(
                         .copy(nextCopyChunk(forFollowerAt: index, continuing: scan), to: holder, epoch: epoch))
-                    parts -= 1
+                    copyChunkBudget -= 1
                 }
             }
             followers[index].requestsInFlight += 1
@@ -308,12 +319,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     private mutating func startFullCopy(
-        toFollowerAt index: Int, parts: inout Int, into effects: inout [ReplicationEffect]
+        toFollowerAt index: Int, copyChunkBudget: inout Int, into effects: inout [ReplicationEffect]
     ) {
         followers[index].epoch &+= 1
         followers[index].requestsInFlight = 0
         followers[index].progress = .copying(nil, sent: copy.last)
-        fillRequestWindow(ofFollowerAt: index, parts: &parts, into: &effects)
+        sendUntilWindowIsFull(toFollowerAt: index, copyChunkBudget: &copyChunkBudget, into: &effects)
     }
 
     /// Builds the next chunk of a full copy for a follower.
@@ -321,10 +332,10 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// - Parameter scanInProgress: The progress of the copy, or nil for its first chunk.
     private mutating func nextCopyChunk(forFollowerAt index: Int, continuing scanInProgress: LedgerScan?) -> CopyRequest
     {
-        // Start the scan only now: the first chunk's position covers the tasks that arrived since the copy was
-        // scheduled.
+        // Start the scan when the first chunk is sent, not when the copy is scheduled. The chunk carries the current
+        // log position, so the scan must include tasks that arrived in between.
         var scan = scanInProgress ?? LedgerScan(copy.state)
-        let part = scan.nextPart(of: copy.state, within: Bound.copy.limited(to: tasksPerPart))
+        let part = scan.nextPart(of: copy.state, within: Bound.copy.limited(toCount: tasksPerPart))
         let position = copy.last
         if scanInProgress == nil {
             copiesStarted += 1
@@ -339,25 +350,26 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             evictedCounts: scan.isDone ? copy.state.evictions.counts : TaskCounts())
     }
 
-    private func makeAppendRequest(after position: LogPosition, entries: [LedgerEntry], offerAfter: UInt64 = 0)
+    private func makeAppendRequest(after position: LogPosition, entries: [LedgerEntry], tailAfterSequence: UInt64 = 0)
         -> AppendRequest
     {
         AppendRequest(
-            ledger: id, term: term, previous: position, entries: entries, committed: committed, offerAfter: offerAfter)
+            ledger: id, term: term, previous: position, entries: entries, committed: committed,
+            offerAfter: tailAfterSequence)
     }
 
     // MARK: Replies
 
-    /// The action that a replica's reply requires from the owner, in addition to any commit.
+    /// The action that the task owner must take after a replica's reply, in addition to committing entries.
     public enum ReplyAction: Sendable {
         case none
-        /// Adopt the entries that a diverged replica offers, which this primary may lack.
+        /// Adopt these entries from a replica whose log has diverged, because this primary may lack them.
         case adopt([LedgerEntry])
         /// Step down: a higher term exists, so this primary is deposed regardless of its view.
         case sealed(Term)
     }
 
-    public mutating func handle(
+    public mutating func handleReply(
         _ reply: ReplicaReply, from name: NodeName, epoch: UInt32, at now: Instant,
         into effects: inout [ReplicationEffect]
     ) -> ReplyAction {
@@ -369,7 +381,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         followers[index].failingSince = nil
         if let pending = followers[index].pendingResponse, followers[index].isBackup {
             slowBackups.recordResponse(
-                name, after: now - pending.since, roundTripAllowance: followers[index].roundTripAllowance, at: now)
+                from: name, after: now - pending.since, roundTripAllowance: followers[index].roundTripAllowance, at: now
+            )
         }
         followers[index].pendingResponse = nil
         switch reply {
@@ -396,16 +409,16 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         case .mismatch(let last, let tail, let isComplete):
             followers[index].epoch &+= 1
             followers[index].requestsInFlight = 0
-            if copy.contains(last) == true, copy.hasEntries(after: last.sequence) {
+            if copy.contains(last) == true, copy.hasEntries(afterSequence: last.sequence) {
                 startStreaming(toFollowerAt: index, from: last, into: &effects)
                 return .none
             }
-            checkForLostEntries(ofFollowerAt: index, upTo: last.sequence, into: &effects)
+            detectLostEntries(ofFollowerAt: index, reportedSequence: last.sequence, into: &effects)
             if isComplete {
                 followers[index].progress = .copying(nil, sent: copy.last)
             } else if let end = tail.last?.position {
                 followers[index].progress = .probing(isProbeInFlight: true)
-                let request = makeAppendRequest(after: copy.last, entries: [], offerAfter: end.sequence)
+                let request = makeAppendRequest(after: copy.last, entries: [], tailAfterSequence: end.sequence)
                 effects.append(.append(request, to: followers[index].holder, epoch: followers[index].epoch))
                 followers[index].requestsInFlight = 1
             }
@@ -417,18 +430,18 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     private mutating func startStreaming(
         toFollowerAt index: Int, from position: LogPosition, into effects: inout [ReplicationEffect]
     ) {
-        checkForLostEntries(ofFollowerAt: index, upTo: position.sequence, into: &effects)
+        detectLostEntries(ofFollowerAt: index, reportedSequence: position.sequence, into: &effects)
         followers[index].acknowledged = max(followers[index].acknowledged, position.sequence)
         followers[index].progress = .streaming(sent: position)
     }
 
-    /// Detects a follower that lacks entries which it had acknowledged, because its disk was rolled back or lost
-    /// unsynced writes.
+    /// Detects whether a follower lacks entries that it had acknowledged, which happens if its disk was rolled back or
+    /// lost unsynced writes.
     ///
-    /// Such a backup replica is reported, so that the next view removes it and it cannot become the primary before it
-    /// has caught up.
-    private mutating func checkForLostEntries(
-        ofFollowerAt index: Int, upTo reported: UInt64, into effects: inout [ReplicationEffect]
+    /// If the follower is a backup replica, it is reported to the voters. The next view then removes it, so that it
+    /// cannot become the primary before it has caught up.
+    private mutating func detectLostEntries(
+        ofFollowerAt index: Int, reportedSequence reported: UInt64, into effects: inout [ReplicationEffect]
     ) {
         let follower = followers[index]
         guard reported < follower.acknowledged || follower.isBackup && reported < committed else { return }
@@ -438,7 +451,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         reportUnreachableFollower(at: index, into: &effects)
     }
 
-    /// Requests the promotion of a learner that has caught up, or makes commits wait for a learner that nearly has.
+    /// Requests the promotion of a learner that has caught up. If the learner has only nearly caught up, makes commits
+    /// wait for it instead.
     private mutating func requestPromotionIfReady(ofLearnerAt index: Int, into effects: inout [ReplicationEffect]) {
         let follower = followers[index]
         guard !follower.isBackup, promotionCandidate == nil, case .streaming = follower.progress else { return }
@@ -459,42 +473,43 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         else {
             return
         }
-        markFollowerFailing(index: index, at: now)
+        markFollowerFailing(followerIndex: index, at: now)
     }
 
     public mutating func handleLinkDown(_ name: NodeName, at now: Instant) {
         if let index = followers.firstIndex(where: { $0.holder.name == name }) {
-            markFollowerFailing(index: index, at: now)
+            markFollowerFailing(followerIndex: index, at: now)
         }
     }
 
-    private mutating func markFollowerFailing(index: Int, at now: Instant) {
-        followers[index].resetProgress()
-        if followers[index].failingSince == nil { followers[index].failingSince = now }
-        if followers[index].holder == nearlyCaughtUpLearner { nearlyCaughtUpLearner = nil }
+    private mutating func markFollowerFailing(followerIndex: Int, at now: Instant) {
+        followers[followerIndex].resetProgress()
+        if followers[followerIndex].failingSince == nil { followers[followerIndex].failingSince = now }
+        if followers[followerIndex].holder == nearlyCaughtUpLearner { nearlyCaughtUpLearner = nil }
     }
 
-    /// Gives up on followers that have been failing for too long, and repeats a pending promotion request, which a
-    /// voter may have missed.
+    /// Reports or drops followers that have been failing for too long. Also repeats a pending promotion request, in
+    /// case a voter missed it.
     ///
-    /// - Parameter roundTripAllowance: The extra time that a node's response may take because of the network round
-    ///   trip.
-    public mutating func checkFollowerTimeouts(
-        at now: Instant, isLinked: (NodeName) -> Bool, roundTripAllowance: (NodeName) -> Duration = { _ in .zero },
+    /// - Parameter roundTripAllowance: Returns the extra time that a node's response may take because of the network
+    ///   round trip.
+    public mutating func enforceFollowerTimeouts(
+        at now: Instant, isConnected: (NodeName) -> Bool, roundTripAllowance: (NodeName) -> Duration = { _ in .zero },
         into effects: inout [ReplicationEffect]
     ) {
-        slowBackups.suspendIfLocalDiskIsSlow(durable: durable, isWaiting: awaitsDurability, at: now)
+        slowBackups.pauseDetectionIfLocalDiskIsSlow(
+            durableSequence: durable, hasUnsyncedEntries: awaitsDurability, at: now)
         slowBackups.removeLateResponseCounts(exceptFor: followers.map(\.holder.name))
         for index in followers.indices.reversed() {
             followers[index].roundTripAllowance = roundTripAllowance(followers[index].holder.name)
             let timeout = Limits.replicaTimeout + followers[index].roundTripAllowance
             let follower = followers[index]
-            if !isLinked(follower.holder.name), follower.failingSince == nil { followers[index].failingSince = now }
+            if !isConnected(follower.holder.name), follower.failingSince == nil { followers[index].failingSince = now }
             let isFailing = followers[index].failingSince.map { now - $0 > timeout } ?? false
-            // A learner that commits do not wait for may take longer.
-            let isUnresponsive = followers[index].checkUnresponsive(at: now, longerThan: timeout)
-            // Report lost entries repeatedly: a report is invalid in a later view, which may have been decided before
-            // the report arrived.
+            // An unresponsive learner is dropped only if commits are waiting for it.
+            let isUnresponsive = followers[index].pollIsUnresponsive(at: now, longerThan: timeout)
+            // Report lost entries on every check. A report is valid only in the view that it names, and the next view
+            // may have been decided before the report arrived.
             let hasLostEntries = follower.hasLostEntries && follower.acknowledged < committed
             if isFailing || isUnresponsive && isRequiredForCommit(follower) || hasLostEntries {
                 if follower.isBackup {
@@ -511,20 +526,20 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 : .requestPromotion(id, term, learner: promotionCandidate, view: viewNumber))
     }
 
-    /// Returns whether every follower is a connected, up-to-date backup replica, so that `checkFollowerTimeouts` has nothing
-    /// to do.
-    public func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
+    /// Returns whether all entries are committed and every follower is a connected, up-to-date backup replica, so that
+    /// `enforceFollowerTimeouts` has nothing to do.
+    public func isIdle(isConnected: (NodeName) -> Bool) -> Bool {
         let last = copy.last.sequence
         return committed == last && written == last && actions.isEmpty && promotionCandidate == nil
             && followers.allSatisfy { follower in
                 guard case .streaming = follower.progress else { return false }
                 return follower.isBackup && follower.acknowledged == last && follower.requestsInFlight == 0
-                    && follower.failingSince == nil && isLinked(follower.holder.name)
+                    && follower.failingSince == nil && isConnected(follower.holder.name)
             }
     }
 
-    /// Requests that the voters remove a slow backup replica, once there are enough other replicas.
-    mutating func requestRemoval(_ backup: StoreHolder, into effects: inout [ReplicationEffect]) {
+    /// Requests that the voters remove a slow backup replica. Call this only when the ledger has enough other replicas.
+    mutating func requestRemoval(ofBackup backup: StoreHolder, into effects: inout [ReplicationEffect]) {
         guard let index = followers.firstIndex(where: { $0.holder == backup && $0.isBackup }) else { return }
         reportUnreachableFollower(at: index, into: &effects)
     }
@@ -533,7 +548,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         effects.append(.unreachable(id, term, backup: followers[index].holder, view: viewNumber))
     }
 
-    /// Drops a failed learner. If its promotion is pending, commits still require it until the next view is installed.
+    /// Stops replicating to a failed learner. If the learner's promotion is pending, reports the failure instead, and
+    /// commits keep waiting for the learner until the next view is installed.
     private mutating func dropFailedLearner(at index: Int, into effects: inout [ReplicationEffect]) {
         let name = followers[index].holder.name
         failedLearners.removeAll { $0 == name }
@@ -547,8 +563,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
     }
 
-    /// Requests the promotion of a learner that has caught up, after a new view invalidated the previous request.
-    public mutating func retryPromotions(into effects: inout [ReplicationEffect]) {
+    /// Requests again the promotion of a learner that has caught up. Called after a new view has invalidated the
+    /// previous request.
+    public mutating func retryLearnerPromotions(into effects: inout [ReplicationEffect]) {
         for index in followers.indices { requestPromotionIfReady(ofLearnerAt: index, into: &effects) }
     }
 }
@@ -556,7 +573,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 extension Limits {
     /// How long a backup replica may be disconnected or unresponsive before it is replaced.
     public static let replicaTimeout = Duration.seconds(1)
-    /// The maximum number of entries that a learner may lag when commits start to wait for it. Commits then wait a few
-    /// milliseconds.
+    /// The number of entries by which a learner may still lag when commits start to wait for it. At this lag, commits
+    /// are delayed by a few milliseconds.
     static let learnerCatchUpEntries: UInt64 = 4096
 }

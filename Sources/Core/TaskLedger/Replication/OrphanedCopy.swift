@@ -21,7 +21,7 @@ public import ApusPrimitives
 ///
 /// Lookups return 503 instead of 404 for 15 s after a ledger is abandoned, and while a member is offering the task.
 public struct OrphanedCopy: Sendable {
-    /// Events that one ledger must adopt together.
+    /// The events of one task or workflow that the adopting ledger must apply together.
     public struct Item: Sendable {
         /// The ID of the task or workflow to which the events belong.
         public var id: TaskID
@@ -31,7 +31,7 @@ public struct OrphanedCopy: Sendable {
         fileprivate var cost: Int { events.reduce(0) { $0 + $1.cost } }
     }
 
-    /// Tasks that this process accepted but never confirmed to a client.
+    /// The tasks that this process accepted but never confirmed to a client.
     private var unconfirmed: Set<TaskID> = []  // Bound: one entry per task of the ledger.
     private var areUnconfirmedKnown = false
     /// The sequence number up to which entries were scanned for unconfirmed tasks.
@@ -41,35 +41,40 @@ public struct OrphanedCopy: Sendable {
     private var areStepsKnown = false
     private var last: TaskID?
     private var isScanComplete = false
-    /// Items that did not fit in the previous batch, in reverse order.
+    /// The items that did not fit in the previous batch, stored in reverse order.
     private var pendingItems: [Item] = []
 
     public var isDone: Bool { isScanComplete && pendingItems.isEmpty }
 
     public init() {}
 
-    /// Returns the key shard whose home receives a task that has lost its ledger. All nodes choose the same shard.
+    /// Returns the key shard whose ledger adopts a task that has lost its own ledger. Every node computes the same
+    /// shard for a task.
     public static func adoptingShard(for id: TaskID, spec: TaskSpec) -> KeyShard {
         spec.homeShard ?? KeyShard(of: "\(id)", in: .idempotency)
     }
 
-    /// Returns the reserved key that records that a task was adopted from another ledger.
+    /// Returns the reserved idempotency key that records that a task was adopted from another ledger.
     ///
-    /// A second replica of that ledger may appear long after the task was evicted. The key belongs to the shard through
-    /// which the task was adopted, and moves with that shard.
+    /// The key prevents a second adoption if another replica of the lost ledger appears after the task was evicted. The
+    /// key belongs to the shard through which the task was adopted, and moves with that shard.
     public static func adoptionMarkerKey(of id: TaskID, in shard: KeyShard) -> KeyName {
         KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
     }
 
-    /// Returns the reserved key that records which tasks a forced primary may have missed
+    /// Returns the reserved key that records which tasks may be missing from a ledger after a forced failover
     /// (`OwnedLedger.recordPossiblyLostTaskRange`).
-    static func missedRangeMarkerKey(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)missed/\(ledger)") }
+    static func possiblyLostTasksMarkerKey(of ledger: LedgerID) -> KeyName {
+        KeyName(key: "\(markerPrefix)missed/\(ledger)")
+    }
 
-    /// Returns the reserved key that records that a ledger expects more of a backup
-    /// (`TaskOwner.awaitsRestoredParents`).
-    static func restoreMarkerKey(of ledger: LedgerID) -> KeyName { KeyName(key: "\(markerPrefix)restoring/\(ledger)") }
+    /// Returns the reserved key that records that a ledger is still waiting for more tasks from a backup file that is
+    /// being restored (`TaskOwner.awaitsRestoredParents`).
+    static func restoreInProgressMarkerKey(of ledger: LedgerID) -> KeyName {
+        KeyName(key: "\(markerPrefix)restoring/\(ledger)")
+    }
 
-    static func isMarker(_ name: KeyName) -> Bool { name.key.hasPrefix(markerPrefix) }
+    static func isMarkerKey(_ name: KeyName) -> Bool { name.key.hasPrefix(markerPrefix) }
 
     private static let markerPrefix = TaskSpec.reservedKeyPrefix + "bequest/"
 
@@ -86,24 +91,24 @@ public struct OrphanedCopy: Sendable {
         return lanes.sorted { $0.key < $1.key }.map(\.value)
     }()
 
-    /// Returns the next batch of items, after examining at most `limit` tasks. The batch may be empty although more
-    /// items follow.
-    public mutating func nextItems(
-        of copy: LedgerCopy, tasks limit: Int, within bound: Bound = .offer, at now: Timestamp
+    /// Returns the next batch of tasks and workflows to offer for adoption, after examining at most `limit` tasks. An
+    /// empty batch does not mean that the scan is done; check `isDone`.
+    public mutating func nextItemsToOffer(
+        from copy: LedgerCopy, scanningAtMost limit: Int, within bound: Bound = .offer, at now: Timestamp
     ) -> [Item] {
         var items: [Item] = []
         var budget = bound.budget
         var remaining = limit
         while !budget.isFull {
             if let item = pendingItems.last {
-                guard budget.reserve(item.cost, count: item.events.count) else { break }
+                guard budget.tryReserve(bytes: item.cost, count: item.events.count) else { break }
                 pendingItems.removeLast()
                 items.append(item)
             } else if remaining > 0, !areUnconfirmedKnown {
-                remaining -= collectUnconfirmedTasks(in: copy, limit: remaining)
+                remaining -= collectUnconfirmedTasksReturningScanCount(in: copy, entryLimit: remaining)
             } else if remaining > 0, !isScanComplete {
                 remaining -= 1
-                scanRecord(copy.state.tasks.firstRecord(after: last), of: copy, now)
+                advanceScan(to: copy.state.tasks.firstRecord(after: last), in: copy, at: now)
             } else {
                 break
             }
@@ -111,10 +116,11 @@ public struct OrphanedCopy: Sendable {
         return items
     }
 
-    /// Collects the unconfirmed tasks of up to `limit` entries, and returns the number of entries examined.
-    private mutating func collectUnconfirmedTasks(in copy: LedgerCopy, limit: Int) -> Int {
+    /// Scans up to `limit` ledger entries for tasks that were accepted but never confirmed to a client. Returns the
+    /// number of entries scanned.
+    private mutating func collectUnconfirmedTasksReturningScanCount(in copy: LedgerCopy, entryLimit: Int) -> Int {
         let start = scannedSequence
-        guard let entries = copy.unconfirmedEntries(after: &scannedSequence, limit: limit) else {
+        guard let entries = copy.unconfirmedEntries(afterSequence: &scannedSequence, limit: entryLimit) else {
             areUnconfirmedKnown = true
             return 0
         }
@@ -125,10 +131,10 @@ public struct OrphanedCopy: Sendable {
             default: break
             }
         }
-        return Int(min(scannedSequence - start, UInt64(limit)))
+        return Int(min(scannedSequence - start, UInt64(entryLimit)))
     }
 
-    private mutating func scanRecord(_ record: TaskRecord?, of copy: LedgerCopy, _ now: Timestamp) {
+    private mutating func advanceScan(to record: TaskRecord?, in copy: LedgerCopy, at now: Timestamp) {
         last = record?.id
         guard let record else {
             isScanComplete = areStepsKnown
@@ -140,16 +146,16 @@ public struct OrphanedCopy: Sendable {
         } else if record.spec.homeShard != nil, unconfirmed.contains(record.id) {
             return
         } else if record.spec.workflow != nil {
-            pendingItems = workflowItems(of: record, in: copy, now).reversed()
-        } else if !Self.isOfferedWithSourceTask(record, in: copy) {
-            let events = [.accepted(Acceptance(record))] + Self.outcomeEvents(of: record, in: copy, now)
+            pendingItems = adoptionItems(ofWorkflow: record, in: copy, at: now).reversed()
+        } else if !Self.isWebhookOfferedWithItsSourceTask(record, in: copy) {
+            let events = [.accepted(Acceptance(record))] + Self.outcomeEvents(of: record, in: copy, at: now)
             pendingItems = [Item(id: record.id, spec: record.spec, events: events)]
         }
     }
 
-    /// Returns whether the record is a webhook delivery that is offered together with the task whose outcome it
-    /// delivers.
-    private static func isOfferedWithSourceTask(_ record: TaskRecord, in copy: LedgerCopy) -> Bool {
+    /// Returns whether the record is a webhook delivery task that is offered for adoption together with the task whose
+    /// outcome it reports.
+    private static func isWebhookOfferedWithItsSourceTask(_ record: TaskRecord, in copy: LedgerCopy) -> Bool {
         guard record.spec.isDelivery,
             let label = record.spec.metadata.first(where: { $0.key == TaskSpec.deliveryLabel }),
             let source = TaskID(label.value).flatMap({ copy.state[$0] }), source.hasCallbackDelivery,
@@ -159,11 +165,11 @@ public struct OrphanedCopy: Sendable {
         return part.isStep && copy.state[part.workflow]?.status.isFinal == false
     }
 
-    /// Returns the events for a task's outcome, its webhook delivery and that delivery's outcome.
+    /// Returns the events that recreate a finished task's outcome, its webhook delivery and that delivery's outcome.
     ///
-    /// For an unfinished task, returns one interruption for each node that was lost while running it, because the task
-    /// may have been the cause.
-    private static func outcomeEvents(of record: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [LedgerEvent] {
+    /// For an unfinished task, returns one interruption event for each node that was lost while running the task. The
+    /// task may have crashed those nodes, so the losses still count toward the poison limit.
+    private static func outcomeEvents(of record: TaskRecord, in copy: LedgerCopy, at now: Timestamp) -> [LedgerEvent] {
         guard let end = finalEvent(of: record, at: now) else {
             let losses = Int(record.interruptionsSinceProgress) + (record.lease?.isStarted == true ? 1 : 0)
             return Array(
@@ -177,26 +183,28 @@ public struct OrphanedCopy: Sendable {
             + [Self.finalEvent(of: delivery, at: now)].compactMap(\.self)
     }
 
-    /// Returns the items for an unfinished workflow: first the workflow with its steps and their failures, then one
-    /// item for each success, because results may be large.
+    /// Returns the items through which another ledger adopts an unfinished workflow. The first item holds the workflow,
+    /// its steps and their failures. Each successful outcome follows as its own item, because results may be large.
     ///
     /// The success of an at-most-once step is part of the first item, because the step would otherwise start again
     /// before its success arrives. If its result would make the item too large, the step is failed instead. Other
     /// failures that do not fit follow as separate items.
     ///
-    /// The steps of groups follow in further items. Until the last item, a gate step keeps the workflow from deciding
-    /// without them.
-    private func workflowItems(of root: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [Item] {
+    /// The steps of groups follow in further items. A placeholder step stays unfinished until the last item, so that
+    /// the workflow cannot finish without those steps.
+    private func adoptionItems(ofWorkflow root: TaskRecord, in copy: LedgerCopy, at now: Timestamp) -> [Item] {
         guard root.spec.isWorkflow, !root.status.isFinal else { return [] }
         let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
-        let gate = Self.gateStep(of: root)
+        let gate = Self.placeholderStep(ofWorkflow: root)
         let (named, grouped) = (
             steps.filter { $0.spec.group == nil && $0.id != gate.id }, steps.filter { $0.spec.group != nil }
         )
         var parts = Self.eventBatches(
-            accepting: ([root] + named).map { Acceptance($0) } + (grouped.isEmpty ? [] : [gate]), named, in: copy, now)
-        for some in grouped.splitIntoBatches(within: .groupAdoption, cost: \.spec.cost) {
-            parts += Self.eventBatches(accepting: some.map { Acceptance($0) }, Array(some), in: copy, now)
+            accepting: ([root] + named).map { Acceptance($0) } + (grouped.isEmpty ? [] : [gate]), withOutcomesOf: named,
+            in: copy, at: now)
+        for some in grouped.splitIntoBatches(within: .groupAdoption, byteSize: \.spec.cost) {
+            parts += Self.eventBatches(
+                accepting: some.map { Acceptance($0) }, withOutcomesOf: Array(some), in: copy, at: now)
         }
         if !grouped.isEmpty, let placeholderNode = NodeName("rescue") {
             parts.append([
@@ -206,8 +214,9 @@ public struct OrphanedCopy: Sendable {
         return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
     }
 
-    /// Returns the gate step of a workflow. Every replica generates the same step.
-    private static func gateStep(of root: TaskRecord) -> Acceptance {
+    /// Returns the placeholder step that keeps an adopted workflow unfinished until all of its steps have arrived.
+    /// Every replica generates the same step.
+    private static func placeholderStep(ofWorkflow root: TaskRecord) -> Acceptance {
         var spec = TaskSpec(type: TaskSpec.waitType)
         spec.workflow = WorkflowPart(workflow: root.id, ref: TaskSpec.gateRef + " rescued", role: .step)
         let id = TaskID(after: root.id, run: 0, endedAt: root.id.createdAt)
@@ -215,23 +224,24 @@ public struct OrphanedCopy: Sendable {
     }
 
     private static func eventBatches(
-        accepting tasks: [Acceptance], _ steps: [TaskRecord], in copy: LedgerCopy, _ now: Timestamp
+        accepting tasks: [Acceptance], withOutcomesOf steps: [TaskRecord], in copy: LedgerCopy, at now: Timestamp
     ) -> [[LedgerEvent]] {
         var parts: [[LedgerEvent]] = [[.acceptedTogether(tasks)]]
         var budget = Bound.workflowAdoption.budget
-        _ = budget.reserve(parts[0][0].cost)
+        _ = budget.tryReserve(bytes: parts[0][0].cost)
         for step in steps {
-            let outcome = Self.outcomeEvents(of: step, in: copy, now)
+            let outcome = Self.outcomeEvents(of: step, in: copy, at: now)
             guard let end = outcome.first else { continue }
             let isAtMostOnce = step.spec.delivery == .atMostOnce
             if end.isUnsuccessfulOutcome || !step.status.isFinal || isAtMostOnce || step.spec.group != nil,
-                budget.reserve(outcome.reduce(0) { $0 + $1.cost }, count: outcome.count)
+                budget.tryReserve(bytes: outcome.reduce(0) { $0 + $1.cost }, count: outcome.count)
             {
                 parts[0] += outcome
             } else if isAtMostOnce {
                 parts[0].append(
-                    Self.interruptionFailure(
-                        step, "the task's result was too large to recover from the remaining replica", now)
+                    Self.interruptionFailureEvent(
+                        for: step, message: "the task's result was too large to recover from the remaining replica",
+                        at: now)
                 )
             } else {
                 parts.append(outcome)
@@ -240,8 +250,8 @@ public struct OrphanedCopy: Sendable {
         return parts
     }
 
-    /// Returns the event that finishes the task, or nil if it may still run. The event belongs to run 1, because the
-    /// task is new to the adopting ledger.
+    /// Returns the event that finishes the task in the adopting ledger, or nil if the task may still run. The event
+    /// belongs to run 1, because the task is new to that ledger.
     private static func finalEvent(of record: TaskRecord, at now: Timestamp) -> LedgerEvent? {
         let end = record.finishedAt ?? now
         let token = FencingToken(
@@ -257,13 +267,17 @@ public struct OrphanedCopy: Sendable {
         case .expired: return .expired(record.id, at: end)
         case .scheduled, .blocked, .pending, .processing:
             guard record.spec.delivery == .atMostOnce else { return nil }
-            return interruptionFailure(
-                record, "this at-most-once task may already have run; every replica that could confirm it was lost", now
+            return interruptionFailureEvent(
+                for: record,
+                message: "this at-most-once task may already have run; every replica that could confirm it was lost",
+                at: now
             )
         }
     }
 
-    private static func interruptionFailure(_ record: TaskRecord, _ message: String, _ now: Timestamp) -> LedgerEvent {
+    private static func interruptionFailureEvent(for record: TaskRecord, message: String, at now: Timestamp)
+        -> LedgerEvent
+    {
         let failure = TaskFailure(type: "interrupted", message: message, isRetryable: false)
         let token = FencingToken(
             run: 1, term: record.finalToken?.term ?? Term(0), attempt: record.finalToken?.attempt ?? 0)
@@ -281,13 +295,16 @@ extension Acceptance {
 }
 
 extension FencingToken {
-    /// The token for attempts in a lost ledger. Such attempts are counted, but match no lease.
+    /// The fencing token for attempts that ran in a lost ledger. Their interruptions are counted, but the token matches
+    /// no lease.
     static let inLostLedger = FencingToken(run: 1, term: Term(0), attempt: 0)
 }
 
 extension Bound {
-    /// The limit on a workflow's events that are adopted in one message. Each of 1,000 steps may need one more event.
+    /// The size limit for the events of a workflow that are adopted in one message. The count allows one event for each
+    /// of 1,000 steps.
     fileprivate static let workflowAdoption = Bound(count: 1024, bytes: Limits.frameBytes * 3 / 4)
-    /// The limit on group steps that are adopted together. Each step may need three more events.
+    /// The size limit for the group steps that are adopted together. The count is low because each step may need three
+    /// events for its outcome.
     fileprivate static let groupAdoption = Bound(count: 250, bytes: Limits.frameBytes / 4)
 }

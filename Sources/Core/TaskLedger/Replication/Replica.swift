@@ -2,25 +2,25 @@ public import ApusPrimitives
 
 /// The receiving side of one ledger's replication, on a backup replica or a learner (rule R2).
 ///
-/// - An append request with a current term whose `previous` matches the log appends its entries, and the reply is
-///   `held`. Entries that are resent after a broken link are skipped.
-/// - An append request that does not match gets the reply `mismatch`, with the possibly uncommitted tail. The primary
-///   then either continues from `last`, or adopts the tail and sends a full copy.
+/// - If an append request has a current term and its `previous` position matches the log, its entries are appended, and
+///   the reply is `held`. Entries that are resent after a broken link are skipped.
+/// - An append request that does not match gets the reply `mismatch`, with the replica's possibly uncommitted entries.
+///   The primary then either continues from `last`, or adopts those entries and sends a full copy.
 /// - Copy requests build a new copy alongside the current one, and the last chunk replaces the current copy atomically.
 ///   A listed replica therefore never holds less than it has acknowledged. Delayed chunks from an earlier link are
 ///   rejected: a chunk of another copy, or a chunk of this term that ends before `last`.
-/// - `sealTerm` is called when an installed view gives the ledger a higher term. A Paxos promise never seals, because the
-///   ballot may fail.
+/// - `sealTerms` makes the replica reject earlier terms, and is called when an installed view gives the ledger a higher
+///   term. A Paxos promise never seals a term, because the ballot may fail.
 ///
 /// The caller is responsible for durability. It writes the resulting `JournalRecord`s, and sends the reply only once
 /// they are as durable as the settings require.
 public struct Replica: Sendable {
     public private(set) var copy: LedgerCopy
     private var incoming: LedgerCopy?
-    /// The copy that a full copy has replaced. The caller releases it later, because deallocating a million tasks is
-    /// slow.
+    /// The old ledger state that a full copy has replaced, or nil if there is none. The caller releases it later,
+    /// because deallocating a million tasks is slow.
     private var superseded: LedgerCopy?
-    /// The `CopyRequest.number` of `incoming`.
+    /// The `CopyRequest.number` of the full copy that is being received.
     private var incomingNumber: UInt64 = 0
     /// Whether a primary is sending a full copy.
     public var isReceiving: Bool { incoming != nil }
@@ -40,15 +40,15 @@ public struct Replica: Sendable {
         followedTerm = copy.highestTerm
     }
 
-    public mutating func sealTerm(_ term: Term, into records: inout [JournalRecord]) {
+    public mutating func sealTerms(below term: Term, into records: inout [JournalRecord]) {
         guard term > copy.highestTerm else { return }
-        copy.observeTerm(term)
+        copy.raiseHighestTerm(to: term)
         records.append(.seen(copy.id, term))
     }
 
     public mutating func handle(_ request: AppendRequest, into records: inout [JournalRecord]) -> ReplicaReply {
         guard request.term >= copy.highestTerm else { return .sealed(copy.highestTerm) }
-        sealTerm(request.term, into: &records)
+        sealTerms(below: request.term, into: &records)
         followedTerm = request.term
         let (lastBefore, committedBefore) = (copy.last, copy.committed)
         defer {
@@ -56,10 +56,10 @@ public struct Replica: Sendable {
                 copy.last >= lastBefore && copy.committed >= committedBefore,
                 "an append moved the replica of ledger \(copy.id) back from \(lastBefore), committed \(committedBefore)"
             )
-            checkFollowedTerm()
+            assertFollowedTermIsHighest()
         }
-        // An empty request is a probe for the current copy. The remaining chunks of an incoming copy may have been
-        // lost.
+        // An empty request probes the position of the current copy. Discard a partly received full copy, because its
+        // remaining chunks may have been lost.
         if request.entries.isEmpty { incoming = nil }
         if var partialCopy = incoming, partialCopy.highestTerm == request.term, request.previous == partialCopy.last {
             incoming = nil  // Keep the reference unique to avoid copy-on-write.
@@ -74,7 +74,7 @@ public struct Replica: Sendable {
             }
             return .copying
         }
-        guard copy.contains(request.previous) == true else { return mismatchReply(request) }
+        guard copy.contains(request.previous) == true else { return mismatchReply(to: request) }
         var appended: [LedgerEntry] = []
         defer {
             if !appended.isEmpty { records.append(.entries(copy.id, .held, appended, committed: copy.committed)) }
@@ -84,23 +84,24 @@ public struct Replica: Sendable {
                 copy.apply(entry)
                 appended.append(entry)
             } else if copy.contains(entry.position) != true {
-                return mismatchReply(request)
+                return mismatchReply(to: request)
             }
         }
-        // Local entries of an earlier term beyond the last one sent belong to a diverged history.
+        // If this replica has entries of an earlier term after the last entry that the primary sent, its log has
+        // diverged.
         if let end = request.entries.last?.position, end != copy.last, copy.last.term < request.term {
-            return mismatchReply(request)
+            return mismatchReply(to: request)
         }
-        if request.entries.isEmpty, request.previous != copy.last { return mismatchReply(request) }
+        if request.entries.isEmpty, request.previous != copy.last { return mismatchReply(to: request) }
         copy.commit(upTo: request.committed)
         return .held(copy.last)
     }
 
     public mutating func handle(_ request: CopyRequest, into records: inout [JournalRecord]) -> ReplicaReply {
         guard request.term >= copy.highestTerm else { return .sealed(copy.highestTerm) }
-        sealTerm(request.term, into: &records)
+        sealTerms(below: request.term, into: &records)
         followedTerm = request.term
-        defer { checkFollowedTerm() }
+        defer { assertFollowedTermIsHighest() }
         guard !isOutdated(request) else { return .mismatch(last: copy.last, tail: [], isComplete: true) }
         if request.isFirst {
             incomingNumber = request.number
@@ -137,10 +138,10 @@ public struct Replica: Sendable {
         return .held(copy.last)
     }
 
-    /// Checks that the replica rejects all earlier terms after it has replied to a primary, even if a full copy has
-    /// replaced its state.
+    /// Asserts that the replica's highest term is the term of the primary that it last replied to, so that it rejects
+    /// earlier terms even after a full copy has replaced its state.
     @inline(__always)
-    private func checkFollowedTerm() {
+    private func assertFollowedTermIsHighest() {
         invariant(
             copy.highestTerm == followedTerm,
             "the replica of ledger \(copy.id) follows term \(followedTerm), but its highest term is \(copy.highestTerm)"
@@ -154,18 +155,18 @@ public struct Replica: Sendable {
 
     public mutating func takeSupersededCopy() -> LedgerCopy? { superseded.take() }
 
-    /// Returns up to one message of entries after `sequence` that are not known to be committed, and whether they reach
-    /// the end of the log.
+    /// Returns the entries after `sequence` that are not known to be committed, limited to the size of one message.
+    /// `isWhole` is true if they reach the end of the log.
     public func uncommittedEntries(after sequence: UInt64) -> (entries: [LedgerEntry], isWhole: Bool) {
         let start = max(sequence, copy.committed)
         // After a full copy, the entries before the copy's position are not in memory.
         let first = copy.recentEntries.first.map { $0.position.sequence - 1 } ?? start
-        let entries = copy.entries(after: max(start, first), within: .offer) ?? []
+        let entries = copy.entries(afterSequence: max(start, first), within: .offer) ?? []
         return (entries, (entries.last?.position ?? copy.last) >= copy.last)
     }
 
-    /// Returns whether a chunk is stale. A primary's log only grows, so a chunk that ends before this replica's entries
-    /// of the same term was sent before them.
+    /// Returns whether a chunk of a full copy is older than this replica's log. A primary's log only grows, so a chunk
+    /// of the same term with an earlier position must have been delayed.
     private func isOutdated(_ request: CopyRequest) -> Bool {
         copy.last.term == request.term && request.position < copy.last
     }
@@ -174,17 +175,17 @@ public struct Replica: Sendable {
         entry.position.sequence == last.sequence + 1 && entry.position.term >= last.term && entry.position.term <= term
     }
 
-    private func mismatchReply(_ request: AppendRequest) -> ReplicaReply {
+    private func mismatchReply(to request: AppendRequest) -> ReplicaReply {
         let (entries, isWhole) = uncommittedEntries(after: request.offerAfter)
         return .mismatch(last: copy.last, tail: entries, isComplete: isWhole)
     }
 }
 
 extension Bound {
-    /// The limit on the entries of one offered tail.
+    /// The size limit for the entries that a replica offers to a primary for adoption in one message.
     public static let offer = Bound(bytes: 128 << 10)
-    /// The limit on the entries of one append request.
+    /// The size limit for the entries of one append request.
     public static let append = Bound(bytes: 64 << 10)
-    /// The limit on the records and keys of one chunk of a full copy.
+    /// The size limit for the records and keys in one chunk of a full copy.
     public static let copy = Bound(bytes: 128 << 10)
 }

@@ -9,8 +9,8 @@ public struct AppendRequest: Hashable, Sendable {
     public var entries: [LedgerEntry]
     /// The sequence number up to which the primary knows entries to be committed.
     public var committed: UInt64
-    /// If the logs have diverged, the replica offers its tail after this sequence number. A long tail takes several
-    /// requests.
+    /// The sequence number after which the replica should return its uncommitted entries if the logs have diverged. The
+    /// primary raises it to fetch a long tail over several requests.
     public var offerAfter: UInt64
 
     public init(
@@ -37,16 +37,17 @@ public struct CopyRequest: Hashable, Sendable {
     public var number: UInt64
     public var isFirst: Bool
     public var isLast: Bool
-    /// The primary's log position when it sent the chunk. Every earlier entry is reflected in a chunk or was already
-    /// sent.
+    /// The primary's log position when it sent the chunk. Every entry up to this position is either reflected in a
+    /// chunk or was already sent in an append request.
     public var position: LogPosition
     public var records: [TaskRecord]
-    /// A part of the ledger's idempotency keys.
+    /// The idempotency keys that this chunk carries.
     public var keys: [KeyBinding]
     public var committed: UInt64
-    /// Tasks up to this ID may have been evicted from the ledger.
+    /// The highest ID of a task that was evicted from the ledger. Nil if no task was evicted, or this is not the last
+    /// chunk.
     public var evictedUpTo: TaskID?
-    /// The final statuses of the evicted tasks.
+    /// The number of evicted tasks with each final status.
     public var evictedCounts: TaskCounts
 
     public init(
@@ -75,19 +76,20 @@ public enum ReplicaReply: Hashable, Sendable {
     case held(LogPosition)
     /// The replica is receiving a full copy, and acknowledges no entries yet.
     case copying
-    /// The replica has observed this term and rejects the sender's requests.
+    /// The replica has seen this term, and rejects requests from the sender's term.
     case sealed(Term)
-    /// The replica's log does not match at `previous`. `tail` has its possibly uncommitted entries after `offerAfter`,
-    /// and `isComplete` is true if no more follow.
+    /// The replica's log does not match the request. `last` is the replica's log position. `tail` holds its possibly
+    /// uncommitted entries after the request's `offerAfter`, and `isComplete` is true if no more such entries follow.
     case mismatch(last: LogPosition, tail: [LedgerEntry], isComplete: Bool)
 }
 
-/// Entries that only an unlisted replica may have, offered to a primary for adoption.
+/// A request that a primary adopt entries from a replica that the view does not list, because no other replica may have
+/// them.
 public struct OfferRequest: Hashable, Sendable {
     public var ledger: LedgerID
     public var tail: [LedgerEntry]
-    /// The ledger in which the entries were committed, if that ledger was lost or has a different history. See
-    /// `OrphanedCopy`.
+    /// The ledger in which the entries were committed, if that ledger was lost or has a different history (see
+    /// `OrphanedCopy`). Nil if the entries belong to `ledger` itself.
     public var sourceLedger: LedgerID?
 
     public init(ledger: LedgerID, tail: [LedgerEntry], sourceLedger: LedgerID? = nil) {

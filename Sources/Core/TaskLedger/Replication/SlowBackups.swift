@@ -9,8 +9,8 @@ import ApusPrimitives
 struct SlowBackups: Sendable {
     private var counts: [NodeName: Int] = [:]  // Bound: one entry per follower.
     private var slowReplicas: [(name: NodeName, until: Instant)] = []
-    /// While the local journal has unsynced entries: its durable sequence number, and since when that number is
-    /// unchanged.
+    /// The local journal's durable sequence number, and the time since which it has not advanced. Nil while the journal
+    /// has no unsynced entries.
     private var localSync: (durable: UInt64, since: Instant)?
     private var localDiskSlowUntil = Instant.zero
 
@@ -18,7 +18,7 @@ struct SlowBackups: Sendable {
     ///
     /// - Parameter waited: How long requests had been waiting without a response.
     mutating func recordResponse(
-        _ name: NodeName, after waited: Duration, roundTripAllowance: Duration, at now: Instant
+        from name: NodeName, after waited: Duration, roundTripAllowance: Duration, at now: Instant
     ) {
         let isLate = waited > Limits.slowResponseThreshold + roundTripAllowance
         let count = min(max(counts[name, default: 0] + (isLate ? 1 : -1), 0), 2 * Limits.slowResponseCount)
@@ -30,10 +30,13 @@ struct SlowBackups: Sendable {
         if slowReplicas.count > Limits.replicas { slowReplicas.removeFirst() }
     }
 
-    /// Suspends the detection while the local disk is slow too, because another replica would then not help.
-    mutating func suspendIfLocalDiskIsSlow(durable: UInt64, isWaiting: Bool, at now: Instant) {
-        guard isWaiting else { return localSync = nil }
-        guard let localSync, localSync.durable == durable else { return self.localSync = (durable, now) }
+    /// Pauses the detection of slow replicas while the primary's own disk is slow, because replacing a replica would
+    /// then not speed up commits.
+    mutating func pauseDetectionIfLocalDiskIsSlow(durableSequence: UInt64, hasUnsyncedEntries: Bool, at now: Instant) {
+        guard hasUnsyncedEntries else { return localSync = nil }
+        guard let localSync, localSync.durable == durableSequence else {
+            return self.localSync = (durableSequence, now)
+        }
         if now - localSync.since > Limits.slowResponseThreshold {
             localDiskSlowUntil = now + Limits.slowLocalDiskCooldown
         }
@@ -51,10 +54,10 @@ struct SlowBackups: Sendable {
 extension Limits {
     /// The response time above which a replica's response is late. A healthy disk needs a hundredth of this time.
     static let slowResponseThreshold = Duration.milliseconds(300)
-    /// The excess of late over timely responses at which a replica is considered slow.
+    /// The number by which a replica's late responses must outnumber its timely responses before it is considered slow.
     static let slowResponseCount = 5
     /// How long other nodes are preferred to a slow replica.
     static let slowBackupCooldown = Duration.seconds(600)
-    /// How long after a slow local sync the primary marks no replica as slow.
+    /// How long the detection of slow replicas is paused after the primary's own disk was slow.
     static let slowLocalDiskCooldown = Duration.seconds(10)
 }

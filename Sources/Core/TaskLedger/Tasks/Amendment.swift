@@ -4,7 +4,7 @@ public import ApusPrimitives
 public struct Amendment: Hashable, Sendable {
     public enum Payload: Hashable, Sendable {
         case replaced([UInt8])
-        /// JSON elements to append to a payload that is a non-empty array.
+        /// JSON elements to append to the task's payload, which must be a non-empty JSON array.
         case appended([UInt8])
 
         public var bytes: [UInt8] {
@@ -33,14 +33,17 @@ public struct Amendment: Hashable, Sendable {
     public var payload: Payload?
     public var start: Start?
     public var expiry: Expiry?
-    /// For a finished task, the parents whose recorded outcomes are no longer valid.
+    /// The parents whose recorded outcomes must be discarded because they are no longer valid. Applies only to a
+    /// finished task.
     public var staleParents: [TaskID]
-    /// The binding by which a repeat of the originating request is recognized.
+    /// The idempotency key binding that identifies repeats of the request that caused this change. Nil if the change
+    /// binds no key.
     public var binding: KeyBinding?
     public var removesExpiry = false
-    /// For a signal: the lifetime that its sender has chosen, in milliseconds.
+    /// The new lifetime of a signal's value in milliseconds, as chosen by its sender. Nil leaves the lifetime
+    /// unchanged.
     public var resultTTL: UInt64?
-    /// The tasks that now represent signals among the dependencies.
+    /// The signals that the task depends on, each with the task that now represents the signal.
     public var signalParents: [SignalParent] = []
 
     public init(
@@ -62,8 +65,9 @@ public struct Amendment: Hashable, Sendable {
 
 extension TaskRecord {
     /// Returns the expiry for a task that expires `milliseconds` after `now`.
-    func expiry(after milliseconds: UInt64, at now: Instant) -> Amendment.Expiry {
-        // A later run is enqueued later, but clients see the expiry relative to the submission.
+    func expiry(afterMilliseconds milliseconds: UInt64, from now: Instant) -> Amendment.Expiry {
+        // A retry resets `enqueuedAt`, but clients see the expiry relative to the original submission, so add the time
+        // before the retry.
         let retriedAt = history.steps.last { $0.kind == .retried }?.at ?? id.createdAt
         let age = UInt64(clamping: (now - enqueuedAt).milliseconds + (retriedAt - id.createdAt).milliseconds)
         return Amendment.Expiry(
@@ -71,7 +75,7 @@ extension TaskRecord {
             afterSubmission: min(age + milliseconds, Limits.horizonMilliseconds))
     }
 
-    mutating func amend(_ change: Amendment) {
+    mutating func applyAmendment(_ change: Amendment) {
         guard status != .processing else { return }
         switch change.payload {
         case .replaced(let bytes): spec.payload = bytes

@@ -15,30 +15,30 @@ struct CallbackMessage {
     init(of record: TaskRecord, to url: String) {
         let spec = record.spec
         bytes += "{\"url\":".utf8
-        write(url)
+        writeJSONString(url)
         bytes += ",\"message\":{\"type\":".utf8
-        write("\(spec.isWorkflow ? "workflow" : "task").\(record.status.name)")
-        writeMember("timestamp", value: record.finishedAt)
+        writeJSONString("\(spec.isWorkflow ? "workflow" : "task").\(record.status.name)")
+        writeJSONMember("timestamp", value: record.finishedAt)
         bytes += ",\"data\":{\"id\":".utf8
-        write(record.id.description)
-        writeMember("task_type", value: spec.type)
-        writeMember("queue", value: spec.queue)
-        writeMember("status", value: record.status.name)
+        writeJSONString(record.id.description)
+        writeJSONMember("task_type", value: spec.type)
+        writeJSONMember("queue", value: spec.queue)
+        writeJSONMember("status", value: record.status.name)
         bytes += ",\"run\":\(record.run),\"attempts\":\(record.startedAttempts)".utf8
-        writeMember("created_at", value: record.id.createdAt)
-        if let start = record.startedAt { writeMember("started_at", value: start) }
-        writeMember("finished_at", value: record.finishedAt)
-        if let worker = record.worker { writeMember("worker", value: worker.rawValue) }
+        writeJSONMember("created_at", value: record.id.createdAt)
+        if let start = record.startedAt { writeJSONMember("started_at", value: start) }
+        writeJSONMember("finished_at", value: record.finishedAt)
+        if let worker = record.worker { writeJSONMember("worker", value: worker.rawValue) }
         if let part = spec.workflow, part.workflow != record.id {
-            writeMember("workflow", value: part.workflow.description)
+            writeJSONMember("workflow", value: part.workflow.description)
         }
         if !spec.metadata.isEmpty {
             bytes += ",\"metadata\":{".utf8
             for (position, label) in spec.metadata.enumerated() {
                 if position > 0 { bytes.append(UInt8(ascii: ",")) }
-                write(label.key)
+                writeJSONString(label.key)
                 bytes.append(UInt8(ascii: ":"))
-                write(label.value)
+                writeJSONString(label.value)
             }
             bytes.append(UInt8(ascii: "}"))
         }
@@ -55,22 +55,22 @@ struct CallbackMessage {
         }
         guard record.status != .completed, let failure = record.failure else { return }
         bytes += ",\"error\":{\"type\":".utf8
-        write(failure.type)
-        writeMember("message", value: failure.message)
+        writeJSONString(failure.type)
+        writeJSONMember("message", value: failure.message)
         bytes += ",\"retryable\":\(failure.isRetryable)}".utf8
     }
 
-    private mutating func writeMember(_ name: String, value: String) {
+    private mutating func writeJSONMember(_ name: String, value: String) {
         bytes += ",\"\(name)\":".utf8
-        write(value)
+        writeJSONString(value)
     }
 
-    private mutating func writeMember(_ name: String, value: Timestamp?) {
+    private mutating func writeJSONMember(_ name: String, value: Timestamp?) {
         guard let value else { return }
-        writeMember(name, value: value.rfc3339)
+        writeJSONMember(name, value: value.rfc3339)
     }
 
-    private mutating func write(_ text: String) {
+    private mutating func writeJSONString(_ text: String) {
         bytes.append(UInt8(ascii: "\""))
         for byte in text.utf8 {
             switch byte {

@@ -8,13 +8,13 @@ public struct HistoricalTaskState: Hashable, Sendable {
     public var status: TaskStatus
     public var priority: Priority
     public var run: UInt32 = 1
-    /// The number of attempts of the run that had started.
+    /// The number of attempts of the current run that had started by the requested time.
     public var attempt: UInt32 = 0
     public var interruptions: UInt32 = 0
     public var startedAt: Timestamp?
     public var worker: NodeName?
     public var finishedAt: Timestamp?
-    /// When the task was scheduled to start.
+    /// When the task was scheduled to start. Nil if it was not scheduled for a later time.
     public var due: Timestamp?
     public var failure: TaskFailure?
     public var isCancelRequested = false
@@ -40,15 +40,15 @@ public struct HistoricalTaskState: Hashable, Sendable {
 }
 
 extension TaskRecord {
-    /// Returns the task's state at `time`.
+    /// Returns the task's state at `time`, rebuilt from its history.
     ///
-    /// - Parameter wallClock: Converts an instant of this node's monotonic clock to wall clock time.
-    public func state(at time: Timestamp, wallClock: (Instant) -> Timestamp) -> HistoricalTaskState.Lookup {
+    /// - Parameter toWallClock: Converts an instant of this node's monotonic clock to wall-clock time.
+    public func historicalState(at time: Timestamp, toWallClock: (Instant) -> Timestamp) -> HistoricalTaskState.Lookup {
         guard time >= id.createdAt else { return .notAccepted }
         let events = self.timeline()
         if history.truncatedCount > 0, let first = events.first?.at, time < first { return .notRetained(since: first) }
         var state = HistoricalTaskState(status: .pending, priority: spec.priority)
-        // The first change records the original priority.
+        // The task's original priority is the `from` value of its first priority change.
         for case .changed(_, from: let before) in history.steps.lazy.map(\.kind) {
             state.priority = before
             break
@@ -58,14 +58,14 @@ extension TaskRecord {
             if status == .blocked { state.blockedRuns.insert(run) }
         }
         if history.truncatedCount > 0 {
-            restoreCountsBeforeTruncation(&state)
+            restoreCountersFromTruncatedHistory(into: &state)
         } else if !spec.dependencies.isEmpty || spec.startsBlocked {
             state.status = .blocked
         } else if spec.delay > 0 {
             state.status = .scheduled
             state.due = Timestamp(milliseconds: id.createdAt.milliseconds + Int64(clamping: spec.delay))
         }
-        for (at, change) in events where at <= time { state.apply(change, wallClock) }
+        for (at, change) in events where at <= time { state.apply(change, toWallClock: toWallClock) }
         if state.status == .scheduled, let due = state.due, due <= time {
             state.status = .pending
             state.due = nil
@@ -73,11 +73,11 @@ extension TaskRecord {
         return .found(state)
     }
 
-    /// Returns the task's changes in the order in which they happened. If an owner's clock was behind its
-    /// predecessor's, a change gets the time of the change before it.
+    /// Returns the task's changes in the order in which they happened. Owners' clocks may differ, so a timestamp that
+    /// precedes the previous change is raised to that change's time.
     private func timeline() -> [(at: Timestamp, change: HistoricalTaskState.Change)] {
         var all: [(at: Timestamp, change: HistoricalTaskState.Change)] = []
-        func addAttempt(on node: NodeName?, leasedAt: Timestamp?, startedAt: Timestamp?) {
+        func addAttemptToTimeline(on node: NodeName?, leasedAt: Timestamp?, startedAt: Timestamp?) {
             guard let leasedAt else { return }
             // The history records an attempt only when it ends, so cancellation requests made during the attempt
             // precede it.
@@ -90,11 +90,11 @@ extension TaskRecord {
                 .map(\.element)
         }
         for step in history.steps {
-            addAttempt(on: step.node, leasedAt: step.leasedAt, startedAt: step.startedAt)
+            addAttemptToTimeline(on: step.node, leasedAt: step.leasedAt, startedAt: step.startedAt)
             all.append((step.at, .step(step)))
         }
         if status.isFinal {
-            addAttempt(on: worker, leasedAt: leasedAt, startedAt: startedAt)
+            addAttemptToTimeline(on: worker, leasedAt: leasedAt, startedAt: startedAt)
             let at = finishedAt ?? id.createdAt
             all.append(
                 (
@@ -102,15 +102,16 @@ extension TaskRecord {
                     .step(TaskHistory.Step(kind: .ended(status, failure), at: at, run: run, token: finalToken))
                 ))
         } else if let lease {
-            addAttempt(on: lease.holder.name, leasedAt: leasedAt, startedAt: lease.isStarted ? startedAt : nil)
+            addAttemptToTimeline(
+                on: lease.holder.name, leasedAt: leasedAt, startedAt: lease.isStarted ? startedAt : nil)
         }
         for index in all.indices.dropFirst() { all[index].at = max(all[index].at, all[index - 1].at) }
         return all
     }
 
-    /// Sets the run and its counters to their values before the oldest retained step: the current totals minus the
-    /// retained steps.
-    private func restoreCountsBeforeTruncation(_ state: inout HistoricalTaskState) {
+    /// Sets the run number and counters of `state` to their values just before the oldest retained history step, by
+    /// subtracting the retained steps from the current totals.
+    private func restoreCountersFromTruncatedHistory(into state: inout HistoricalTaskState) {
         guard let first = history.steps.first else { return }
         state.run = first.run
         if case .retried = first.kind { state.run = first.run - 1 }
@@ -129,7 +130,7 @@ extension TaskRecord {
 }
 
 extension HistoricalTaskState {
-    fileprivate mutating func apply(_ change: Change, _ wallClock: (Instant) -> Timestamp) {
+    fileprivate mutating func apply(_ change: Change, toWallClock wallClock: (Instant) -> Timestamp) {
         switch change {
         case .leased(let node):
             status = .processing
@@ -140,21 +141,21 @@ extension HistoricalTaskState {
             attempt += 1
             startedAt = at
         case .step(let step):
-            apply(step, wallClock)
+            apply(step, toWallClock: wallClock)
         }
     }
 
-    private mutating func apply(_ step: TaskHistory.Step, _ wallClock: (Instant) -> Timestamp) {
+    private mutating func apply(_ step: TaskHistory.Step, toWallClock wallClock: (Instant) -> Timestamp) {
         switch step.kind {
         case .attemptFailed(let failure):
-            endAttempt()
+            countAttemptIfStartWasUnreported()
             self.failure = failure
             markPendingOrScheduled(due: step.due.map(wallClock))
         case .interrupted(let isBlamed):
             if isBlamed { interruptions += 1 }
             markPendingOrScheduled(due: nil)
         case .ended(let status, let failure):
-            endAttempt()
+            countAttemptIfStartWasUnreported()
             self.status = status
             self.failure = failure
             due = nil
@@ -172,7 +173,7 @@ extension HistoricalTaskState {
         case .released:
             markPendingOrScheduled(due: step.due.map(wallClock))
         case .suspended(let isBlocked):
-            endAttempt()
+            countAttemptIfStartWasUnreported()
             failure = nil
             markPendingOrScheduled(due: step.due.map(wallClock))
             if isBlocked { status = .blocked }
@@ -180,7 +181,7 @@ extension HistoricalTaskState {
     }
 
     /// Counts an attempt that has ended as started, even if its start was never reported to the owner.
-    private mutating func endAttempt() {
+    private mutating func countAttemptIfStartWasUnreported() {
         if status == .processing, startedAt == nil { attempt += 1 }
     }
 

@@ -14,7 +14,8 @@ public import ApusPrimitives
 public struct RunTiming: Hashable, Sendable {
     public var due: Instant?
     public var expires: Instant?
-    /// The new `TaskSpec.expiry`.
+    /// The new run's deadline in milliseconds after submission, as stored in `TaskSpec.expiry`. Nil if the run has no
+    /// deadline.
     public var expiry: UInt64?
 
     public init(due: Instant? = nil, expires: Instant? = nil, expiry: UInt64? = nil) {
@@ -26,14 +27,15 @@ public struct RunTiming: Hashable, Sendable {
 
 extension TaskRecord {
     /// Returns the timing of this step's next run when its workflow is retried.
-    func timingInWorkflow(at now: Instant) -> RunTiming {
+    func timingForWorkflowRetry(at now: Instant) -> RunTiming {
         guard !spec.isExternalWait else { return RunTiming(expiry: responseWindow ?? spec.expiry) }
         guard attempts == 0 else { return RunTiming() }
         let due = requestedStart.flatMap { $0 > now ? $0 : nil }
         return status == .expired ? RunTiming(due: due) : RunTiming(due: due, expires: expires, expiry: spec.expiry)
     }
 
-    /// The start time from the submission or the latest change. `due` itself is cleared when a task ends.
+    /// The start time that the submission or the latest change requested, or nil for an immediate start. Derived from
+    /// the history, because `due` is cleared when a task ends.
     private var requestedStart: Instant? {
         for step in history.steps.reversed() {
             if case .changed = step.kind { return step.due }

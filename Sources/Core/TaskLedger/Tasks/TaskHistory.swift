@@ -9,8 +9,8 @@ public struct TaskHistory: Hashable, Sendable {
         public enum Kind: Hashable, Sendable {
             /// The attempt failed, and another one is due later.
             case attemptFailed(TaskFailure)
-            /// The attempt was interrupted or never started. `isBlamed` is true if the interruption counts against the
-            /// task.
+            /// The attempt was interrupted or never started. `isBlamed` is true if the interruption counts toward the
+            /// limit at which the task fails as poison.
             case interrupted(isBlamed: Bool)
             /// An earlier run finished with this status.
             case ended(TaskStatus, TaskFailure?)
@@ -21,7 +21,8 @@ public struct TaskHistory: Hashable, Sendable {
             case cancelRequested
             /// The task stopped waiting for other tasks.
             case released
-            /// The attempt suspended the task, to wait for other tasks (`isBlocked`) or only for a time.
+            /// The attempt suspended the task. `isBlocked` is true if the task waits for other tasks, and false if it
+            /// waits only for a time.
             case suspended(isBlocked: Bool)
         }
 
@@ -30,7 +31,7 @@ public struct TaskHistory: Hashable, Sendable {
         public var run: UInt32
         /// The attempt's token, or nil if the step belongs to no attempt.
         public var token: FencingToken?
-        /// The attempt's executor.
+        /// The node or worker that ran the attempt, or nil if the step belongs to no attempt.
         public var node: NodeName?
         public var leasedAt: Timestamp?
         public var startedAt: Timestamp?
@@ -133,10 +134,10 @@ public struct TaskTransition: Hashable, Sendable {
     public var run: UInt32
     /// The attempt's number, or nil if the event belongs to no attempt.
     public var attempt: UInt32?
-    /// The term of the ledger in which the attempt was granted.
+    /// The ledger's term when the attempt was leased, or nil if the event belongs to no attempt.
     public var term: Term?
     public var failure: TaskFailure?
-    /// The new priority, for a `changed` event.
+    /// The task's new priority. Nil unless `kind` is `changed`.
     public var priority: Priority?
     /// Whether an interruption counts toward the poison limit.
     public var isBlamed: Bool
@@ -160,7 +161,8 @@ public struct TaskTransition: Hashable, Sendable {
 extension TaskRecord {
     /// Returns all known events of the task, in order.
     ///
-    /// - Parameter accepter: The ledger's founder, which is the node that accepted the task.
+    /// - Parameter accepter: The node that accepted the task, which is the node for which its ledger was created. Nil
+    ///   if unknown.
     public func transitions(acceptedBy accepter: NodeName?) -> [TaskTransition] {
         var all = [TaskTransition(kind: .accepted, at: id.createdAt, node: accepter, run: 1)]
         for step in history.steps { all += Self.transitions(of: step) }

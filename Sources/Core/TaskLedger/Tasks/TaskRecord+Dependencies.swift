@@ -33,7 +33,8 @@ extension TaskRecord {
         }
         guard completed + pendingCount < needed else { return .waiting }
         let failed = zip(dependencies.parents, parents).first { $1.map { $0.end != .completed } ?? false }
-        // A cancelled task's error is not stored but derived here, so new wording would change tasks in released data.
+        // This message is derived on every replay instead of being stored, so changing its wording would change the
+        // errors of existing tasks.
         let failure = failed.map { id, outcome in
             TaskFailure(
                 type: "dependency_failed",
@@ -66,8 +67,9 @@ extension TaskRecord {
         }
     }
 
-    /// Clears the unsuccessful parent outcomes for a new run, because those parents may have been retried too.
-    mutating func resetUnsuccessfulParents() {
+    /// Clears the outcomes of parents that did not complete, so that a new run looks them up again. Those parents may
+    /// have been retried since.
+    mutating func clearUnsuccessfulParentOutcomes() {
         guard !parents.isEmpty else { return }
         parents = parents.map { $0?.end == .completed ? $0 : nil }
         if dependencyState == .waiting { status = .blocked }
@@ -78,7 +80,7 @@ extension TaskRecord {
 
     // MARK: Signals
 
-    /// Signals without a value that this run still has to look up by name.
+    /// The signals that this retried task is still waiting for, and must look up again by name.
     var unresolvedSignals: [SignalParent] {
         guard run > 1, status == .blocked, !hasResolvedSignals, !isSuspended else { return [] }
         return spec.signalParents.filter { signal in
@@ -86,7 +88,7 @@ extension TaskRecord {
         }
     }
 
-    /// Replaces the tasks that represented these signals among the dependencies.
+    /// Replaces the parent task that represents each of `signals` in the dependencies with the given task.
     mutating func replaceSignalParents(with signals: [SignalParent]) {
         hasResolvedSignals = true
         for signal in signals {
@@ -104,7 +106,7 @@ extension TaskRecord {
     public var awaitsGroup: Bool { status == .blocked && spec.join?.group != nil && !hasGroupWaitEnded }
 
     /// Ends the step's wait for its group, and unblocks the step if nothing else blocks it.
-    mutating func endGroupWait(at: Timestamp) {
+    mutating func stopWaitingForStepGroup(at: Timestamp) {
         guard awaitsGroup else { return }
         hasGroupWaitEnded = true
         guard dependencyState == .satisfied, !staysBlocked else { return }
@@ -114,7 +116,8 @@ extension TaskRecord {
 
     // MARK: External completion
 
-    /// Whether the task can be completed now, but its expiry time has not been recorded yet.
+    /// Whether this task is ready to be completed by a client, but the deadline for that completion has not been
+    /// recorded yet.
     var needsExpiryTime: Bool {
         status == .blocked && expires == nil && spec.expiry != nil && spec.isExternalWait
             && dependencyState == .satisfied

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
-/// The fields of a task that change as it runs. They are boxed, because a waiting task needs none of them and there may
-/// be a million such tasks.
+/// The fields of a task that change as it runs. They are stored in a heap box to save memory, because a node may hold a
+/// million waiting tasks that need none of them.
 struct ExecutionState: Boxable {
     var lease: Lease?
     var attempts: UInt32 = 0
@@ -24,7 +24,7 @@ struct ExecutionState: Boxable {
     var rareFields = Boxed<RareFields>()
 }
 
-/// The execution fields that few tasks use, boxed separately.
+/// The execution fields that few tasks use. They have their own heap box, so that other tasks do not pay for them.
 struct RareFields: Boxable {
     var awaited: [Awaited] = []
     var awaitsAny = false
@@ -43,8 +43,8 @@ extension TaskRecord {
         var value = rareFields ?? RareFields()
         change(&value)
         let isDefault = value == RareFields()
-        executionState.updateValue(isDefault: isDefault) {
-            $0.rareFields.updateValue(isDefault: isDefault) { $0 = value }
+        executionState.updateValue(isSettingDefault: isDefault) {
+            $0.rareFields.updateValue(isSettingDefault: isDefault) { $0 = value }
         }
     }
 
@@ -75,7 +75,8 @@ extension TaskRecord {
         get { rareFields?.stepCount ?? 0 }
         set { updateRareFields { $0.stepCount = newValue } }
     }
-    /// For a task that a client completes: its `expires_in` in milliseconds, once `spec.expiry` holds the deadline instead.
+    /// The time in milliseconds that a client has to complete this task (`expires_in`). Nil until `spec.expiry`, which
+    /// first holds this value, is replaced by the deadline.
     public package(set) var responseWindow: UInt64? {
         get { rareFields?.responseWindow }
         set { updateRareFields { $0.responseWindow = newValue } }
@@ -99,88 +100,92 @@ extension TaskRecord {
     /// The lease of the current attempt. Nil unless the task is `processing`.
     public package(set) var lease: Lease? {
         get { executionState.readField { $0.lease } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.lease = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.lease = newValue } }
     }
     /// The number of leases in this run.
     public package(set) var attempts: UInt32 {
         get { executionState.readField { $0.attempts } ?? 0 }
-        set { executionState.updateValue(isDefault: newValue == 0) { $0.attempts = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.attempts = newValue } }
     }
-    /// The number of leases in this run that ended before their attempt started, because the grant never arrived or was
-    /// returned.
+    /// The number of leases in this run that ended before their attempt started, because the executor never received
+    /// the task or returned it.
     public package(set) var unstartedLeases: UInt32 {
         get { executionState.readField { $0.unstartedLeases } ?? 0 }
-        set { executionState.updateValue(isDefault: newValue == 0) { $0.unstartedLeases = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.unstartedLeases = newValue } }
     }
     /// The number of failed attempts in this run.
     public package(set) var failures: UInt32 {
         get { executionState.readField { $0.failures } ?? 0 }
-        set { executionState.updateValue(isDefault: newValue == 0) { $0.failures = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.failures = newValue } }
     }
-    /// The number of interruptions in this run that count against the task.
+    /// The number of interruptions in this run that count toward the limit at which the task fails as poison.
     public package(set) var interruptions: UInt32 {
         get { executionState.readField { $0.interruptions } ?? 0 }
-        set { executionState.updateValue(isDefault: newValue == 0) { $0.interruptions = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.interruptions = newValue } }
     }
-    /// The number of interruptions before the last new checkpoint or suspension.
+    /// The value of `interruptions` when the task last made progress, by saving a new checkpoint or suspending itself.
     public package(set) var interruptionsBeforeProgress: UInt32 {
         get { executionState.readField { $0.interruptionsBeforeProgress } ?? 0 }
-        set { executionState.updateValue(isDefault: newValue == 0) { $0.interruptionsBeforeProgress = newValue } }
+        set {
+            executionState.updateValue(isSettingDefault: newValue == 0) { $0.interruptionsBeforeProgress = newValue }
+        }
     }
     public package(set) var duplicatesDiscarded: UInt32 {
         get { executionState.readField { $0.duplicatesDiscarded } ?? 0 }
-        set { executionState.updateValue(isDefault: newValue == 0) { $0.duplicatesDiscarded = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.duplicatesDiscarded = newValue } }
     }
-    /// When the last attempt started.
+    /// When the last attempt started, or nil if it has not started.
     public package(set) var startedAt: Timestamp? {
         get { executionState.readField { $0.startedAt } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.startedAt = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.startedAt = newValue } }
     }
-    /// The executor of the last attempt.
+    /// The node or worker that ran the last attempt, or nil if this run has had no attempt.
     public package(set) var worker: NodeName? {
         get { executionState.readField { $0.worker } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.worker = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.worker = newValue } }
     }
-    /// When the last attempt was leased; nil if that attempt is in the history.
+    /// When the last attempt was leased. Nil if there was no attempt, or the attempt has moved to `history`.
     public package(set) var leasedAt: Timestamp? {
         get { executionState.readField { $0.leasedAt } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.leasedAt = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.leasedAt = newValue } }
     }
     public package(set) var finishedAt: Timestamp? {
         get { executionState.readField { $0.finishedAt } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.finishedAt = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.finishedAt = newValue } }
     }
     public package(set) var result: TaskResult? {
         get { executionState.readField { $0.result } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.result = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.result = newValue } }
     }
-    /// The error of the last failed attempt.
+    /// The error of the last failed attempt. Nil if there is none, or the task has since completed, been suspended or
+    /// been retried.
     public package(set) var failure: TaskFailure? {
         get { executionState.readField { $0.failure } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.failure = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.failure = newValue } }
     }
-    /// The token of the attempt that produced the last outcome, in this run or the previous one.
+    /// The fencing token of the attempt that produced the last outcome, in this run or the previous run. Nil if no
+    /// attempt produced that outcome.
     public package(set) var finalToken: FencingToken? {
         get { executionState.readField { $0.finalToken } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.finalToken = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.finalToken = newValue } }
     }
-    /// The step that caused a workflow to fail, once that is decided.
+    /// The step that caused this workflow to fail. Nil if the workflow is not failing.
     public package(set) var failedBy: TaskID? {
         get { executionState.readField { $0.failedBy } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.failedBy = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.failedBy = newValue } }
     }
     /// The JSON checkpoint for the next attempt or run, or empty if there is none.
     public package(set) var checkpoint: [UInt8] {
         get { executionState.readField { $0.checkpoint } ?? [] }
-        set { executionState.updateValue(isDefault: newValue.isEmpty) { $0.checkpoint = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue.isEmpty) { $0.checkpoint = newValue } }
     }
     /// The progress of the running attempt. The ledger does not store it; `TaskOwner.recordWithLatestProgress` fills it in.
     public package(set) var progress: TaskProgress? {
         get { executionState.readField { $0.progress } }
-        set { executionState.updateValue(isDefault: newValue == nil) { $0.progress = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.progress = newValue } }
     }
     public package(set) var history: TaskHistory {
         get { executionState.readField { $0.history } ?? TaskHistory() }
-        set { executionState.updateValue(isDefault: newValue == TaskHistory()) { $0.history = newValue } }
+        set { executionState.updateValue(isSettingDefault: newValue == TaskHistory()) { $0.history = newValue } }
     }
 }

@@ -18,19 +18,19 @@ extension TaskRecord {
         return awaitsGroup ? spec.join?.timeoutMilliseconds.map { enqueuedAt + .milliseconds(Int64($0)) } : nil
     }
 
-    /// Returns why the task cannot be suspended in this way, or nil if it can.
+    /// Returns why `suspension` cannot be applied to this task, or nil if it can.
     func rejectionReason(for suspension: Suspension) -> String? {
         if spec.delivery == .atMostOnce {
             return "an at-most-once task cannot wait, because resuming would start it a second time"
         }
         if suspension.awaited.contains(where: { $0.id == id }) { return "a task cannot wait for itself" }
-        return awaitedTargets(after: suspension).count > Limits.awaited
+        return awaitedTasks(afterApplying: suspension).count > Limits.awaited
             ? "a task can wait for at most \(Limits.awaited) different tasks and signals in one run" : nil
     }
 
-    private func awaitedTargets(after suspension: Suspension) -> [Awaited] {
+    private func awaitedTasks(afterApplying suspension: Suspension) -> [Awaited] {
         suspension.awaited.reduce(into: awaited) { all, next in
-            all.removeAll { $0.hasSameTarget(next) }
+            all.removeAll { $0.hasSameTarget(as: next) }
             all.append(Awaited(id: next.id, signal: next.signal))
         }
     }
@@ -38,7 +38,7 @@ extension TaskRecord {
     /// Applies a suspension after the attempt's lease has ended.
     mutating func suspend(_ suspension: Suspension, until due: Instant) {
         if let saved = suspension.checkpoint { checkpoint = saved }
-        awaited = Array(awaitedTargets(after: suspension).suffix(Limits.awaited))
+        awaited = Array(awaitedTasks(afterApplying: suspension).suffix(Limits.awaited))
         awaitsAny = suspension.isAny
         interruptionsBeforeProgress = interruptions
         failure = nil

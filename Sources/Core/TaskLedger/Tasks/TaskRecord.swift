@@ -9,10 +9,11 @@ public struct TaskRecord: Hashable, Sendable {
     public let id: TaskID
     public internal(set) var spec: TaskSpec
     public internal(set) var status: TaskStatus
-    /// The time that orders the task in the ready queue, which survives retries, interruptions and failovers. A new run
-    /// gets a new time, or old dead letters would overtake all new tasks.
+    /// The time that orders the task in the ready queue. It is unchanged by automatic retries, interruptions and
+    /// failovers. A manual retry resets it, because old dead letters would otherwise overtake all new tasks.
     public internal(set) var enqueuedAt: Instant
-    /// When a `scheduled` task may start.
+    /// When a `scheduled` task may start, or when a suspended task's wait times out. Nil if the task is not waiting for
+    /// a time.
     public package(set) var due: Instant?
     /// The latest time at which the task may start. Nil if it has no deadline, which is also the default after a manual
     /// retry.
@@ -24,13 +25,15 @@ public struct TaskRecord: Hashable, Sendable {
     public package(set) var isCancelRequested = false
     /// Whether the task waits behind other tasks with the same ordering key.
     public package(set) var isBlockedByOrderingKey = false
-    /// Whether a webhook delivery exists for this run's outcome. See `TaskOwner+Webhooks.swift`.
+    /// Whether a webhook delivery task was created for this run's outcome. See `TaskOwner+Webhooks.swift`.
     public package(set) var hasCallbackDelivery = false
-    /// Whether this is a workflow from a backup whose steps have not all arrived. See `TaskOwner+Restore.swift`.
+    /// Whether this is a workflow that is being restored from a backup file, and some of its steps have not arrived
+    /// yet. See `TaskOwner+Restore.swift`.
     public package(set) var isBeingRestored = false
     /// The task's position among the tasks with the same ordering key, or 0 if it has no ordering key.
     public package(set) var ordinal: UInt64 = 0
-    /// The outcomes of the task's dependencies, in the order of `spec.dependencies.parents`. Nil means not known yet.
+    /// The outcomes of the task's dependencies, in the order of `spec.dependencies.parents`. A nil element means that
+    /// the parent's outcome is not known yet.
     public package(set) var parents: [ParentOutcome?] = []
     var executionState = Boxed<ExecutionState>()
 
@@ -53,9 +56,12 @@ public struct TaskRecord: Hashable, Sendable {
     }
 
     /// Removes repeated parents. An earlier release accepted tasks that list a parent twice, which would wait forever.
-    package mutating func removeDuplicateParents() { spec.dependencies.removeDuplicateParents(&parents) }
+    package mutating func removeDuplicateParents() {
+        spec.dependencies.removeDuplicateParents(andTheirOutcomes: &parents)
+    }
 
-    /// A copy without payload, result and history, for listings. A page of full records could be a gigabyte.
+    /// A copy of the record without its payload, result and history, for listings. A page of full records could take a
+    /// gigabyte.
     public var summary: TaskRecord {
         var copy = self
         copy.spec.payload = []
@@ -72,7 +78,8 @@ public struct TaskRecord: Hashable, Sendable {
         return copy
     }
 
-    /// A smaller summary for displaying a workflow's graph, where 1,000 records must fit in one message.
+    /// A copy of the record with only the fields needed to display a workflow's graph, so that 1,000 records fit in one
+    /// message.
     public var graphSummary: TaskRecord {
         var copy = summary
         copy.parents = parents.map { _ in nil }
@@ -83,14 +90,16 @@ public struct TaskRecord: Hashable, Sendable {
         return copy
     }
 
-    /// A summary that includes the history, which is enough to explain why the task waits and what has happened to it.
+    /// A copy of the record without its payload and result, but with its history. This is enough to explain why the
+    /// task waits and what has happened to it.
     public var summaryWithHistory: TaskRecord {
         var copy = summary
         copy.history = history
         return copy
     }
 
-    /// An approximation of the record before its outcome, for use while the outcome is not visible yet.
+    /// An approximation of the record as it was before the task finished, which is shown to clients while the outcome
+    /// must not be visible yet.
     public var withoutOutcome: TaskRecord {
         var copy = self
         copy.status = spec.isWorkflow || spec.isExternalWait ? .blocked : .pending
@@ -117,26 +126,28 @@ public struct TaskRecord: Hashable, Sendable {
     /// Whether the task is in backoff after a failed attempt.
     var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 && failure != nil }
 
-    /// When the `resultTTL` expires. Nil for unfinished tasks and dead letters.
+    /// When the task's outcome expires under its `resultTTL`. Nil for unfinished tasks and dead letters.
     var retainedUntil: Timestamp? {
         guard status.isFinal, !isDeadLetter, let finishedAt else { return nil }
         // A client that waits for a task with `result_ttl: 0` still has to get its outcome.
         return Timestamp(milliseconds: finishedAt.milliseconds &+ max(Int64(clamping: spec.resultTTL), 500))
     }
 
-    /// Whether the task is a signal or file that has its value.
+    /// Whether the task represents a signal that was sent or a file that was uploaded, and holds that value as its
+    /// result.
     var isStoredValue: Bool { status == .completed && spec.storesValue }
 
-    /// Whether the task was interrupted so often that it may be the cause, and must run in isolation.
+    /// Whether the task was interrupted so often that it may be crashing its nodes, and must therefore run alone on a
+    /// node.
     public var isSuspectedPoison: Bool { interruptionsSinceProgress >= Limits.interruptionsBeforeIsolation }
-    /// The number of interruptions since the task last made progress. A task that makes progress is long-running, not
-    /// poison.
+    /// The number of interruptions since the task last saved a new checkpoint or suspended itself. Only these count
+    /// toward the poison limit, because a task that makes progress is merely long-running.
     public var interruptionsSinceProgress: UInt32 {
         interruptions > interruptionsBeforeProgress ? interruptions - interruptionsBeforeProgress : 0
     }
 
-    /// The holder of the latest lease, if that attempt may have ended without a report. That executor may still start
-    /// the task.
+    /// The executor whose lease was revoked most recently, and which may still start the task because it has not
+    /// reported. Nil if the latest attempt is still leased or ended with a report.
     var lastRevokedHolder: NodeName? {
         if status == .cancelled || status == .failed, finalToken != nil { return worker }
         guard lease == nil, let step = history.steps.last(where: { $0.token != nil }) else { return nil }
@@ -152,7 +163,7 @@ public struct TaskRecord: Hashable, Sendable {
             + parents.reduce(0) { $0 + ($1?.cost ?? 0) } + (rareFields?.awaited.reduce(0) { $0 + $1.cost } ?? 0)
     }
 
-    /// The token under which the registry stores the outcome. A later run has a greater token.
+    /// The fencing token under which the registry stores the task's outcome. A later run has a greater token.
     public var resultToken: FencingToken {
         guard let finalToken, finalToken.run == run else { return FencingToken(run: run, term: Term(0), attempt: 0) }
         return finalToken
@@ -162,13 +173,14 @@ public struct TaskRecord: Hashable, Sendable {
     /// from a peer. A correct owner never records such an event.
     mutating func apply(_ event: LedgerEvent) {
         let (oldStatus, oldRun) = (status, run)
-        applyUnchecked(event)
+        applyWithoutInvariantCheck(event)
         invariant(
             isLegalTransition(from: oldStatus, inRun: oldRun, by: event),
             "task \(id) went from \(oldStatus.name) in run \(oldRun) to \(status.name) in run \(run) by \(event)")
     }
 
-    /// Returns whether `event` may have led to the current status and run. The rules hold for any event, valid or not.
+    /// Returns whether `event` can legally move a task from `oldStatus` and `oldRun` to its current status and run.
+    /// This must hold even for invalid events, which are ignored.
     private func isLegalTransition(from oldStatus: TaskStatus, inRun oldRun: UInt32, by event: LedgerEvent) -> Bool {
         if run != oldRun {
             guard case .retried = event, run == oldRun &+ 1 else { return false }
@@ -184,15 +196,15 @@ public struct TaskRecord: Hashable, Sendable {
         }
     }
 
-    private mutating func applyUnchecked(_ event: LedgerEvent) {
+    private mutating func applyWithoutInvariantCheck(_ event: LedgerEvent) {
         if case .duplicateDiscarded = event { duplicatesDiscarded &+= 1 }
         guard !status.isFinal else {
             switch event {
             case .retried(_, let run, let enqueuedAt, let at, let timing):
                 startNewRun(run, enqueuedAt: enqueuedAt, at: at, timing: timing)
-            case .resultMoved(_, let token, let holders): moveResult(of: token, to: holders)
+            case .resultMoved(_, let token, let holders): setDetachedResultHolders(forAttempt: token, to: holders)
             case .callbackCreated: hasCallbackDelivery = true
-            case .amended(_, let change): amend(change)
+            case .amended(_, let change): applyAmendment(change)
             default: break
             }
             return
@@ -207,10 +219,11 @@ public struct TaskRecord: Hashable, Sendable {
             history.append(TaskHistory.Step(kind: .retried, at: at, run: run))
             isRestartingSteps = true
         case .amended(_, let change):
-            amend(change)
+            applyAmendment(change)
         case .suspended(_, let token, let suspension, let due, let at):
             guard lease?.token == token else { return }
-            moveAttemptToHistory(.suspended(isBlocked: !suspension.awaited.isEmpty), token, at, due: due)
+            moveAttemptToHistory(
+                as: .suspended(isBlocked: !suspension.awaited.isEmpty), token: token, at: at, nextStart: due)
             lease = nil
             suspend(suspension, until: due)
         case .released(_, let at):
@@ -219,7 +232,7 @@ public struct TaskRecord: Hashable, Sendable {
             } else if spec.isWorkflow {
                 isRestartingSteps = false
             } else {
-                endGroupWait(at: at)
+                stopWaitingForStepGroup(at: at)
             }
         case .workflowFailing(_, let step, _):
             failedBy = step
@@ -246,7 +259,7 @@ public struct TaskRecord: Hashable, Sendable {
             if checkpoint != self.checkpoint { interruptionsBeforeProgress = interruptions }
             self.checkpoint = checkpoint
         case .completed(_, let token, let result, let executor, let at):
-            supersedeCurrentAttempt(by: token, at)
+            interruptCurrentAttempt(ifSupersededBy: token, at: at)
             checkpoint = []
             if rareFields != nil { awaited = [] }
             self.result = result
@@ -254,14 +267,14 @@ public struct TaskRecord: Hashable, Sendable {
             failure = nil
             finish(as: .completed, token: token, at: at)
         case .failed(_, let token, let failure, let executor, let at):
-            supersedeCurrentAttempt(by: token, at)
+            interruptCurrentAttempt(ifSupersededBy: token, at: at)
             self.failure = failure
             if let executor { worker = executor }
             failures &+= 1
             finish(as: .failed, token: token, at: at)
         case .rescheduled(_, let token, let failure, let due, let at):
             guard lease?.token == token else { return }
-            moveAttemptToHistory(.attemptFailed(failure), token, at, due: due)
+            moveAttemptToHistory(as: .attemptFailed(failure), token: token, at: at, nextStart: due)
             self.failure = failure
             failures &+= 1
             lease = nil
@@ -270,7 +283,7 @@ public struct TaskRecord: Hashable, Sendable {
         case .interrupted(_, let token, let isBlamed, let at):
             if token == .inLostLedger { interruptions &+= 1 }
             guard lease?.token == token else { return }
-            moveAttemptToHistory(.interrupted(isBlamed: isBlamed), token, at)
+            moveAttemptToHistory(as: .interrupted(isBlamed: isBlamed), token: token, at: at)
             if isBlamed { interruptions &+= 1 }
             if lease?.isStarted == false { unstartedLeases &+= 1 }
             lease = nil
@@ -296,7 +309,7 @@ public struct TaskRecord: Hashable, Sendable {
         }
     }
 
-    private mutating func moveResult(of token: FencingToken, to holders: [StoreHolder]) {
+    private mutating func setDetachedResultHolders(forAttempt token: FencingToken, to holders: [StoreHolder]) {
         guard finalToken == token, var detached = result?.detached else { return }
         detached.holders = holders
         result = .detached(detached)
@@ -313,25 +326,28 @@ public struct TaskRecord: Hashable, Sendable {
 
     /// Appends the current attempt to the history.
     private mutating func moveAttemptToHistory(
-        _ kind: TaskHistory.Step.Kind, _ token: FencingToken?, _ at: Timestamp, due: Instant? = nil
+        as kind: TaskHistory.Step.Kind, token: FencingToken?, at: Timestamp, nextStart: Instant? = nil
     ) {
         history.append(
             TaskHistory.Step(
                 kind: kind, at: at, run: run, token: token, node: token == nil ? nil : worker, leasedAt: leasedAt,
-                startedAt: leasedAt == nil ? nil : startedAt, due: due))
+                startedAt: leasedAt == nil ? nil : startedAt, due: nextStart))
         leasedAt = nil
     }
 
-    /// Records the current attempt as interrupted if an earlier, abandoned attempt has finished the task after all.
-    private mutating func supersedeCurrentAttempt(by token: FencingToken?, _ at: Timestamp) {
+    /// Records the current attempt as interrupted if `token` belongs to a different attempt, which happens when an
+    /// earlier, abandoned attempt finishes the task.
+    private mutating func interruptCurrentAttempt(ifSupersededBy token: FencingToken?, at: Timestamp) {
         guard let current = lease?.token, current != token else { return }
-        moveAttemptToHistory(.interrupted(isBlamed: false), current, at)
+        moveAttemptToHistory(as: .interrupted(isBlamed: false), token: current, at: at)
     }
 
-    /// Starts a new run. `RunTiming` lists what it keeps and what it resets.
+    /// Starts a new run of the task after a manual retry. The documentation of `RunTiming` lists the fields that are
+    /// kept and reset.
     private mutating func startNewRun(_ run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming) {
         guard run == self.run &+ 1 else { return }
-        moveAttemptToHistory(.ended(status, failure), finalToken?.run == self.run ? finalToken : nil, finishedAt ?? at)
+        moveAttemptToHistory(
+            as: .ended(status, failure), token: finalToken?.run == self.run ? finalToken : nil, at: finishedAt ?? at)
         self.run = run
         history.append(TaskHistory.Step(kind: .retried, at: at, run: run, due: timing.due))
         self.enqueuedAt = enqueuedAt
@@ -359,7 +375,7 @@ public struct TaskRecord: Hashable, Sendable {
             }
         }
         if spec.startsBlocked { status = .blocked }
-        resetUnsuccessfulParents()
+        clearUnsuccessfulParentOutcomes()
     }
 
     /// Blocks the task behind earlier tasks with the same ordering key.
@@ -368,14 +384,15 @@ public struct TaskRecord: Hashable, Sendable {
         status = .blocked
     }
 
-    /// Marks the task as the first of its ordering lane, and unblocks it unless it waits for something else.
-    mutating func markFirstInOrderingLane() {
+    /// Marks the task as the first among the tasks with its ordering key, and unblocks it unless it waits for something
+    /// else.
+    mutating func unblockFromOrderingKey() {
         isBlockedByOrderingKey = false
         guard status == .blocked, dependencyState != .waiting, !staysBlocked else { return }
         status = due == nil ? .pending : .scheduled
     }
 
-    mutating func markDue() {
+    mutating func markPendingIfScheduled() {
         guard status == .scheduled else { return }
         status = .pending
         due = nil
@@ -385,6 +402,7 @@ public struct TaskRecord: Hashable, Sendable {
 extension Limits {
     /// The number of interruptions after which a task runs alone on a node.
     public static let interruptionsBeforeIsolation: UInt32 = 2
-    /// The number of interruptions without progress, including the first two, after which a task fails as poison.
+    /// The number of interruptions without progress after which a task fails as poison, because it is presumed to crash
+    /// its nodes. Includes the interruptions before the task was isolated.
     public static let poisonInterruptions: UInt32 = 5
 }

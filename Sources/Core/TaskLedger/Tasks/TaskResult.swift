@@ -2,9 +2,10 @@ public import ApusPrimitives
 
 /// The JSON result of a successful attempt.
 ///
-/// A ledger is held in memory, and is written by each replica and again by each snapshot. A large result is therefore
-/// *detached*: as many nodes as the ledger has replicas store it as a file, and the ledger lists those nodes. The
-/// executor reports such an outcome only when the nodes have the result on disk.
+/// A ledger is held in memory, and is written to disk by each replica and again by each snapshot. A large result is
+/// therefore *detached*: it is stored as a file on several nodes, and the ledger only lists those nodes. The number of
+/// files equals the ledger's replica count. The executor reports such an outcome only when those nodes have the result
+/// on disk.
 public enum TaskResult: Hashable, Sendable, ExpressibleByArrayLiteral {
     case inline([UInt8])
     case detached(DetachedResult)
@@ -42,7 +43,7 @@ public struct DetachedResult: Hashable, Sendable {
     public var byteCount: UInt32
     /// The CRC-32C of the result, used to verify the bytes that a holder returns.
     public var checksum: UInt32
-    /// The nodes and disks that store the result, at most `Limits.copies`.
+    /// The nodes and disks that store the result. There are at most `Limits.copies`.
     public var holders: [StoreHolder]
 
     public init(byteCount: UInt32, checksum: UInt32, holders: [StoreHolder]) {
@@ -52,7 +53,8 @@ public struct DetachedResult: Hashable, Sendable {
     }
 }
 
-/// Identifies a detached result. The token is included, because each attempt may return a different result.
+/// Identifies a result that is stored as a file outside the ledger. The ID includes the attempt's fencing token,
+/// because each attempt may return a different result.
 public struct ResultID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var task: TaskID
     public var token: FencingToken
@@ -67,17 +69,17 @@ public struct ResultID: Hashable, Comparable, Sendable, CustomStringConvertible 
     public var description: String { "\(task)-\(token)" }
 }
 
-/// An owner's response about whether a node must keep a detached result.
+/// A task owner's response about whether a node must keep a result file.
 public enum ResultNeed: UInt8, Hashable, Sendable, CaseIterable {
     /// The file is the task's result, or may become its result, and must be kept.
     case needed = 1
     /// The file is not needed and never will be.
     case obsolete = 2
-    /// This node does not know the task.
+    /// The responding node does not know the task.
     case unknown = 3
 }
 
-/// The result of verifying a node's copy of a detached result.
+/// The result of verifying a node's copy of a result file.
 public enum CopyState: UInt8, Hashable, Sendable, CaseIterable {
     case intact = 1
     /// The file was corrupt or missing, and the node no longer stores it.
@@ -87,21 +89,24 @@ public enum CopyState: UInt8, Hashable, Sendable, CaseIterable {
 }
 
 extension TaskRecord {
-    /// The detached result of a completed task.
+    /// The ID and location of the task's result, if that result is stored as a file outside the ledger. Otherwise nil.
     public var detachedResult: (id: ResultID, result: DetachedResult)? {
         guard let finalToken, let detached = result?.detached else { return nil }
         return (ResultID(task: id, token: finalToken), detached)
     }
 
-    /// Returns whether `holder` must keep the result of the attempt with this token.
+    /// Returns whether `holder` must keep the result file of the attempt identified by `token`.
     ///
-    /// - Parameter isSettled: Whether the record's outcome, if any, is committed.
-    public func resultRetentionNeed(of token: FencingToken, by holder: StoreHolder, isSettled: Bool) -> ResultNeed {
+    /// - Parameter isOutcomeCommitted: Whether the record's outcome, if any, is committed.
+    public func resultRetentionNeed(
+        forAttempt token: FencingToken, storedBy holder: StoreHolder, isOutcomeCommitted: Bool
+    ) -> ResultNeed {
         if let (id, detached) = detachedResult, id.token == token {
-            return detached.holders.contains(holder) || !isSettled ? .needed : .obsolete
+            return detached.holders.contains(holder) || !isOutcomeCommitted ? .needed : .obsolete
         }
-        // An outcome of an earlier run no longer counts, and only the first outcome of the current run counts.
-        if token.run < run || status.isFinal && isSettled && token.run == run { return .obsolete }
+        // A result is obsolete if it belongs to an earlier run, or if another attempt of the current run already has a
+        // committed outcome.
+        if token.run < run || status.isFinal && isOutcomeCommitted && token.run == run { return .obsolete }
         return .needed
     }
 }

@@ -13,9 +13,10 @@ extension TaskSpec {
     public struct Join: Hashable, Sendable {
         /// The group's name. Nil for a callback, which depends on all final steps of the workflow.
         public var group: String?
-        /// The policy for a step of the group that does not complete.
+        /// What happens to the waiting step if a step of the group finishes unsuccessfully.
         public var onFailure: TaskDependencies.FailurePolicy
-        /// Milliseconds after acceptance at which the step starts with the outcomes available. Nil means no timeout.
+        /// The maximum wait for the group, in milliseconds after acceptance. The step then starts with the outcomes
+        /// that are available. Nil means no timeout.
         public var timeoutMilliseconds: UInt64?
 
         public init(
@@ -27,8 +28,8 @@ extension TaskSpec {
         }
     }
 
-    /// The deduplication settings. If set, `orderingKey` is derived from the unique key. See
-    /// `TaskOwner+Deduplication.swift`.
+    /// The deduplication settings, or nil if the task is not deduplicated. If set, `orderingKey` is derived from the
+    /// unique key. See `TaskOwner+Deduplication.swift`.
     public var unique: Uniqueness? {
         get { extendedFields?.unique }
         set { updateExtendedFields { $0.unique = newValue } }
@@ -37,7 +38,8 @@ extension TaskSpec {
         get { extendedFields?.signals ?? [] }
         set { updateExtendedFields { $0.signals = newValue } }
     }
-    /// The name of the step's group, 1...`Limits.nameBytes` bytes long. See `TaskOwner+StepGroups.swift`.
+    /// The name of the step's group, 1...`Limits.nameBytes` bytes long, or nil if the step belongs to no group. See
+    /// `TaskOwner+StepGroups.swift`.
     public var group: String? {
         get { extendedFields?.group }
         set { updateExtendedFields { $0.group = newValue } }
@@ -90,10 +92,11 @@ extension TaskSpec {
     /// Whether the task is a signal or an uploaded file, whose value the ledger keeps for the whole `resultTTL`.
     public var storesValue: Bool { isExternalWait && (unique != nil || queue == Self.fileQueue && workflow == nil) }
 
-    /// Returns the spec of the task that represents a signal. The first waiter or the sender creates that task.
+    /// Returns the spec of the task that represents a signal. That task is created when the signal is first awaited or
+    /// sent.
     ///
-    /// - Parameter milliseconds: How long the caller waits for the signal. Nil means the maximum.
-    public static func signalTaskSpec(named name: String, awaitedFor milliseconds: UInt64?) -> TaskSpec {
+    /// - Parameter milliseconds: How long the caller waits for the signal. Nil means the longest allowed wait.
+    public static func signalTaskSpec(named name: String, waitMilliseconds milliseconds: UInt64?) -> TaskSpec {
         let horizon = Limits.horizonMilliseconds
         var spec = TaskSpec(
             type: waitType, queue: signalQueue,
@@ -113,7 +116,7 @@ extension TaskSpec {
     /// Replaces the unresolved signals with the tasks that represent them.
     ///
     /// - Parameter tasks: One task for each element of `signals`, in the same order.
-    public mutating func resolveSignals(_ tasks: some Sequence<TaskID>) {
+    public mutating func resolveSignals(toTasks tasks: some Sequence<TaskID>) {
         for (signal, task) in zip(signals, tasks) {
             dependencies.parents[signal.position] = task
             if !signalParents.contains(where: { $0.name == signal.name }) {
@@ -122,7 +125,7 @@ extension TaskSpec {
         }
         signals = []
         var none: [ParentOutcome?] = []
-        dependencies.removeDuplicateParents(&none)
+        dependencies.removeDuplicateParents(andTheirOutcomes: &none)
     }
 }
 
@@ -140,8 +143,8 @@ public struct Uniqueness: Hashable, Sendable {
         public var name: String { "\(self)" }
     }
 
-    /// How long the key deduplicates submissions. `end` and `period` apply only to `keep`, because a started task
-    /// cannot accept a new payload.
+    /// How long the unique key deduplicates submissions. `end` and `period` are valid only with `Repeat.keep`, because
+    /// a started task cannot accept a new payload.
     public enum Until: Hashable, Sendable {
         case start
         case end
@@ -153,11 +156,14 @@ public struct Uniqueness: Hashable, Sendable {
     public var key: String
     public var onRepeat: Repeat
     public var until: Until
-    /// For `replace`, the milliseconds after acceptance beyond which later submissions cannot postpone the start.
+    /// The longest time by which repeated submissions can postpone the start, in milliseconds after acceptance. Nil
+    /// means no limit. Applies only to `Repeat.replace`.
     public var maxDelayMilliseconds: UInt64?
-    /// For `append`, the number of payloads at which the task may start.
+    /// The number of collected payloads at which the task may start, or nil if there is no such threshold. Applies only
+    /// to `Repeat.append`.
     public var size: UInt32?
-    /// For `append`, the end of the tumbling window in milliseconds since 1970, or 0 if there is no window.
+    /// The end of the fixed time window in which payloads are collected, in milliseconds since 1970, or 0 if there is
+    /// no window. Applies only to `Repeat.append`.
     public var window: UInt64
     /// The number of submissions whose payloads the task has received, including its own.
     public var count: UInt32 = 1
@@ -179,9 +185,10 @@ public struct Uniqueness: Hashable, Sendable {
         "\(TaskSpec.reservedKeyPrefix)unique/\(String(digest.high, radix: 36)).\(String(digest.low, radix: 36))"
     }
 
-    /// Returns the key under which a lane names the task that holds its unique key, even after that task has finished.
-    static func uniqueHolderKey(ofLane lane: String) -> KeyName {
-        KeyName(key: TaskSpec.reservedKeyPrefix + "unique/", orderingKey: lane)
+    /// Returns the reserved key that maps an ordering key to the task that holds the corresponding unique key. The
+    /// mapping remains after that task has finished.
+    static func uniqueKeyHolderBindingName(forOrderingKey orderingKey: String) -> KeyName {
+        KeyName(key: TaskSpec.reservedKeyPrefix + "unique/", orderingKey: orderingKey)
     }
 }
 
@@ -189,7 +196,8 @@ extension Limits {
     public static let signalBytes = 200
     /// The default lifetime of a signal's value in milliseconds: a week.
     public static let defaultSignalTTLMilliseconds: UInt64 = 7 * 86_400_000
-    /// Milliseconds by which a signal outlasts its waiter, so that the waiter times out first.
+    /// The extra milliseconds that a signal's task lives beyond the timeout of the task waiting for it, so that the
+    /// waiting task times out first.
     static let signalGraceMilliseconds: UInt64 = 600_000
     /// The maximum number of payloads that can be appended to one task.
     public static let appendedPayloads = 1_000_000

@@ -13,14 +13,16 @@ public struct SignalParent: Hashable, Sendable {
 
 /// Durable links from a task to the signals, steps and workflows that a retry or cancellation must consider.
 extension TaskSpec {
-    /// Which workflow can run compensations that make it unsafe to retry a step alone.
+    /// Identifies the workflow whose compensations may undo a step, which makes it unsafe to retry that step on its
+    /// own.
     public enum Saga: UInt8, Sendable, CaseIterable {
         case ownWorkflow = 1
-        /// The step's workflow is nested in one that has compensations.
+        /// The step's workflow is nested in another workflow that has compensations.
         case outerWorkflow
     }
 
-    /// The relation fields, which earlier releases preserve without reading them.
+    /// A task's links to other steps, workflows and signals. Earlier releases preserve these fields without reading
+    /// them.
     struct Relations: Boxable {
         var addedBy: TaskID?
         var saga: Saga?
@@ -29,14 +31,14 @@ extension TaskSpec {
         var cost: Int { signalParents.reduce(64) { $0 + 32 + $1.name.utf8.count } }
     }
 
-    /// The step that added this one to the workflow.
+    /// The step that added this step to the workflow, or nil if no step added it.
     public var addedBy: TaskID? {
         get { relations.addedBy }
         set { relations.addedBy = newValue }
     }
 
-    /// The workflow whose compensations affect this step. Stored in each step, because a dead letter outlives its
-    /// workflow's record.
+    /// The workflow whose compensations affect this step, or nil if there is none. Stored in each step, because a
+    /// failed step can outlive its workflow's record.
     public var saga: Saga? {
         get { relations.saga }
         set { relations.saga = newValue }
@@ -49,9 +51,11 @@ extension TaskSpec {
     }
 
     /// Returns the idempotency key under which a run of an `apus.workflow` task submits its workflow.
-    public static func nestedWorkflowKey(of task: TaskID, run: UInt32) -> String { "\(nestedType)/\(task)/\(run)" }
+    public static func nestedWorkflowIdempotencyKey(of task: TaskID, run: UInt32) -> String {
+        "\(nestedType)/\(task)/\(run)"
+    }
 
-    /// For a nested workflow, the `apus.workflow` task that started it.
+    /// The `apus.workflow` task that started this nested workflow, or nil if the task is not a nested workflow.
     public var startingTask: TaskID? {
         guard isWorkflow, let parts = idempotency?.key.split(separator: "/"), parts.count == 3,
             parts[0] == Self.nestedType

@@ -4,7 +4,7 @@ public import ApusPrimitives
 public struct Priority: Hashable, Comparable, Sendable {
     public let rawValue: UInt8
 
-    /// Returns nil if `value` is outside 1...10.
+    /// Creates a priority, or returns nil if `value` is outside 1...10.
     public init?(_ value: Int) {
         guard (1...10).contains(value) else { return nil }
         rawValue = UInt8(value)
@@ -90,8 +90,8 @@ public struct TaskSpec: Hashable, Sendable {
         var relations = Boxed<Relations>()
     }
 
-    /// Fields that Apus 1.1 nodes cannot read. They have their own box, because the client libraries give every task a
-    /// key and so allocate `OptionalFields`.
+    /// The fields that Apus 1.1 nodes cannot read. They are boxed separately from `OptionalFields`, which most tasks
+    /// allocate because the client libraries give every task an idempotency key.
     struct ExtendedFields: Boxable {
         var unique: Uniqueness?
         var signals: [Signal] = []
@@ -105,47 +105,50 @@ public struct TaskSpec: Hashable, Sendable {
     /// The task's role in its workflow, or nil if it belongs to none.
     public var workflow: WorkflowPart? {
         get { optionalFields.readField { $0.workflow } }
-        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.workflow = newValue } }
+        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.workflow = newValue } }
     }
-    /// The idempotency key, under which the task is accepted once however often it is submitted.
+    /// The idempotency key, which ensures that the task is accepted only once however often it is submitted. Nil if the
+    /// task has no key.
     public var idempotency: Idempotency? {
         get { optionalFields.readField { $0.idempotency } }
-        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.idempotency = newValue } }
+        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.idempotency = newValue } }
     }
-    /// The ordering key, at most `Limits.keyBytes` long. Tasks with the same key run one at a time, in acceptance
-    /// order.
+    /// The ordering key, at most `Limits.keyBytes` long, or nil if the task has none. Tasks with the same key run one
+    /// at a time, in acceptance order.
     public var orderingKey: String? {
         get { optionalFields.readField { $0.orderingKey } }
-        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.orderingKey = newValue } }
+        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.orderingKey = newValue } }
     }
-    /// The fairness key, 1...`Limits.fairnessKeyBytes` bytes long. Within a queue and priority, the keys take turns.
-    /// Tasks without a key share one turn.
+    /// The fairness key, 1...`Limits.fairnessKeyBytes` bytes long, or nil if the task has none. Within a queue and
+    /// priority, keys are served in round-robin order, and all tasks without a key count as one key.
     public var fairnessKey: String? {
         get { optionalFields.readField { $0.fairnessKey } }
-        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.fairnessKey = newValue } }
+        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.fairnessKey = newValue } }
     }
-    /// The URL that receives a webhook when the task finishes. See `TaskOwner+Webhooks.swift`.
+    /// The URL that receives a webhook when the task finishes, or nil for no webhook. See `TaskOwner+Webhooks.swift`.
     public var callbackURL: String? {
         get { optionalFields.readField { $0.callbackURL } }
-        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.callbackURL = newValue } }
+        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.callbackURL = newValue } }
     }
-    /// The submitter's name as the client reported it, 1...`Limits.submitterBytes` bytes long.
+    /// The submitter's name as the client reported it, 1...`Limits.submitterBytes` bytes long. Nil if the client
+    /// reported none.
     public var submittedBy: String? {
         get { optionalFields.readField { $0.submittedBy } }
-        set { optionalFields.updateValue(isDefault: newValue == nil) { $0.submittedBy = newValue } }
+        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.submittedBy = newValue } }
     }
-    /// The encoded fields of a later release, which are preserved wherever the task is copied.
+    /// Encoded fields from a later release that this release cannot decode. They are preserved whenever the task is
+    /// copied or encoded again.
     public var unknownFields: [UInt8] {
         get { optionalFields.readField { $0.unknownFields } ?? [] }
-        set { optionalFields.updateValue(isDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
+        set { optionalFields.updateValue(isSettingDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
     }
 
     var relations: Relations {
         get { optionalFields.readField { $0.relations.value } ?? Relations() }
         set {
             let isDefault = newValue == Relations()
-            optionalFields.updateValue(isDefault: isDefault) {
-                $0.relations.updateValue(isDefault: isDefault) { $0 = newValue }
+            optionalFields.updateValue(isSettingDefault: isDefault) {
+                $0.relations.updateValue(isSettingDefault: isDefault) { $0 = newValue }
             }
         }
     }
@@ -157,8 +160,8 @@ public struct TaskSpec: Hashable, Sendable {
         var value = extendedFields ?? ExtendedFields()
         change(&value)
         let isDefault = value == ExtendedFields()
-        optionalFields.updateValue(isDefault: isDefault) {
-            $0.extendedFields.updateValue(isDefault: isDefault) { $0 = value }
+        optionalFields.updateValue(isSettingDefault: isDefault) {
+            $0.extendedFields.updateValue(isSettingDefault: isDefault) { $0 = value }
         }
     }
 
@@ -186,10 +189,10 @@ public struct TaskSpec: Hashable, Sendable {
         self.fairnessKey = fairnessKey
     }
 
-    /// The key shard whose home must accept the task, or nil if any node may.
+    /// The key shard whose ledger must accept the task, or nil if the task has no key and any node may accept it.
     ///
-    /// A task with both keys belongs to the home of its ordering key, so its idempotency key is scoped to that ordering
-    /// key.
+    /// If the task has both an ordering key and an idempotency key, the ordering key determines the shard. The
+    /// idempotency key is then unique only within that ordering key.
     public var homeShard: KeyShard? {
         orderingKey.map { KeyShard(of: $0, in: .ordering) } ?? keyName?.shard
     }
@@ -224,7 +227,7 @@ public struct TaskFailure: Hashable, Sendable {
     /// task's retry policy.
     public var retryAfter: UInt32?
 
-    /// The failure type for an attempt whose process died, where that process was not a node.
+    /// The `type` of a failure in which the process running the attempt died, and that process was not a cluster node.
     public static let processEnded = "process_ended"
 
     public init(type: String, message: String, isRetryable: Bool, retryAfter: UInt32? = nil) {

@@ -52,8 +52,8 @@ public struct WorkflowPlan: Hashable, Sendable {
         }
     }
 
-    /// Whether a failed step cancels all steps that have not started. Otherwise, steps that do not depend on it
-    /// continue.
+    /// Whether a failed step cancels all steps that have not started. If false, steps that do not depend on the failed
+    /// step continue.
     public var stopsOnFailure: Bool
     /// Whether a workflow with failed steps waits for a client to retry or cancel it, instead of running compensations.
     public var pausesOnFailure = false
@@ -84,7 +84,7 @@ public struct WorkflowPart: Hashable, Sendable {
     /// The client's name for the task, unique among the workflow's steps.
     public var ref: String
     public var role: Role
-    /// The task that undoes this step if the workflow fails.
+    /// The task that undoes this step if the workflow fails, or nil if the step has no compensation.
     public var compensation: FollowUp?
 
     public init(workflow: TaskID, ref: String, role: Role, compensation: FollowUp? = nil) {
@@ -118,7 +118,8 @@ extension TaskSpec {
     /// Whether the spec is a workflow's root record instead of a runnable task.
     public var isWorkflow: Bool { if case .root? = workflow?.role { true } else { false } }
 
-    /// The metadata keys under which the task for a published message names its topic and its subscription.
+    /// The metadata key that holds the topic name in a task created for a published message. `subscriptionLabel` is the
+    /// key for the subscription name.
     public static let topicLabel = "topic"
     public static let subscriptionLabel = "subscription"
 

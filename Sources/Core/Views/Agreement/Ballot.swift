@@ -35,10 +35,10 @@ public struct AcceptedView: Hashable, Sendable {
 public struct VoterRecord: Hashable, Sendable {
     /// The generation of the process that wrote the record.
     public var generation: Generation
-    /// The newest installed view.
+    /// The newest installed view, or nil if the node has not joined a cluster.
     public var view: View?
-    /// The highest ballot promised; the voter rejects lower ballots. This ballot and `accepted` refer to the successor
-    /// of `view`.
+    /// The highest ballot that this voter has promised for the view after `view`, or nil if it has promised none. The
+    /// voter rejects lower ballots. `accepted` also refers to that next view.
     public var promised: Ballot?
     public var accepted: AcceptedView?
 

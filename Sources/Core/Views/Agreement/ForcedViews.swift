@@ -24,19 +24,21 @@ public import ApusPrimitives
 // last view, unless it finds a running voter. Two-voter clusters do not have this risk; see `ViewAgreement`.
 
 extension Limits {
-    /// The minimum jump of a forced view's number and terms. The actual jump is less than twice this value.
+    /// The minimum amount by which a forced view raises the view number and every ledger's term. The actual amount is
+    /// less than twice this value.
     public static let forcedJump: UInt64 = 2 * minimumForcedLead
-    /// The minimum number of ledger IDs that a forced view skips, because views that it does not know may have used
-    /// them.
+    /// The minimum number of ledger IDs that a forced view skips. The missing voters may have assigned those IDs in
+    /// views that the forcing nodes never saw.
     public static let forcedLedgerJump: UInt32 = 1024
     /// How long a starting voter waits for all voters of its last view after it has reached a majority of them.
     public static let coldStartTimeout = Duration.seconds(30)
 }
 
 extension View {
-    /// Returns whether this view's number marks it as a forced successor of `previous`.
-    func isForced(after previous: View) -> Bool {
-        let jump = number.subtractingReportingOverflow(previous.number)
+    /// Returns whether this view's number is far enough above `previousView`'s number to mark it as a forced view, one
+    /// decided without a majority.
+    func isForced(after previousView: View) -> Bool {
+        let jump = number.subtractingReportingOverflow(previousView.number)
         return !jump.overflow && (Limits.forcedJump..<2 * Limits.forcedJump).contains(jump.partialValue)
     }
 }
@@ -50,19 +52,20 @@ struct ForcedJump {
     /// Whether an operator declared that the missing nodes will not return.
     let isFinal: Bool
 
-    /// Creates the jump with which a majority outbids view `number`, which was forced without that majority.
+    /// Creates the jump that lets a majority override the forced view with number `number`, which other nodes decided
+    /// without that majority.
     init(above number: UInt64, after view: View) {
-        // Exceeds any view that the other side decides in the meantime, but stays close enough that the other side
-        // follows this view.
+        // The new number must exceed any view that the other partition decides in the meantime, but stay close enough
+        // for that partition to accept this view.
         let missing = number.subtractingReportingOverflow(view.number).partialValue &+ Limits.minimumForcedLead / 2
         jump = min(max(missing, Limits.forcedJump), 2 * Limits.forcedJump - 1)
-        // The other side's ledger jump is unknown, so this jump exceeds the largest possible one.
+        // The other partition's ledger ID jump is unknown, so this jump exceeds the largest possible value.
         ledgerJump = Limits.forcedLedgerJump * 1025
         isFinal = false
     }
 
     init(salt: UInt64, isFinal: Bool) {
-        // Limits the random part so that a majority can still outbid the forced view.
+        // Limits the random part, so that a majority can still override this forced view with a higher number.
         jump = Limits.forcedJump + salt % Limits.minimumForcedLead
         ledgerJump = Limits.forcedLedgerJump * UInt32(1 + salt % 1024)
         self.isFinal = isFinal
@@ -70,47 +73,51 @@ struct ForcedJump {
 }
 
 extension ViewPlanner {
-    /// Returns whether the survivors must and may force a view: there are three or more voters, fewer than a majority
-    /// are alive, and there is a local exit proof for every other voter.
-    public static func mayForceView(after view: View, _ observed: Observations) -> Bool {
-        guard view.voters.count > 2, !hasMajority(view, observed) else { return false }
+    /// Returns whether the surviving voters may force a view without a majority. This requires three or more voters,
+    /// fewer than a majority alive, and proof from the local machine that every missing voter has exited.
+    public static func mayForceView(after view: View, given observed: Observations) -> Bool {
+        guard view.voters.count > 2, !hasLivingVoterMajority(view, in: observed) else { return false }
         return view.voters.allSatisfy { voter in
-            isVoterAlive(voter, observed)
+            isVoterAlive(voter, in: observed)
                 || observed.nodes.contains {
                     $0.id.name == voter.name && $0.profile.disk == voter.store && $0.hasLocalExitProof
                 }
         }
     }
 
-    /// Plans the view that the survivors can agree on if `mayForceView` is true. Ledgers without a living replica stay
-    /// listed, because their disks may return.
+    /// Plans the view that the surviving voters force when `mayForceView` is true. Ledgers without a living replica
+    /// stay listed, because their disks may return. Returns nil if no voter remains.
     ///
-    /// - Parameter salt: A random value, chosen separately by each process.
-    public static func forcedView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
-        planView(after: view, observed, forcing: ForcedJump(salt: salt, isFinal: false))
+    /// - Parameter randomSalt: A random value, chosen separately by each process.
+    public static func forcedView(after view: View, given observed: Observations, randomSalt: UInt64) -> View? {
+        planView(after: view, given: observed, forcedJump: ForcedJump(salt: randomSalt, isFinal: false))
     }
 
-    /// Plans the view with which a majority continues after other nodes forced view `number` without it.
-    public static func viewOverridingForcedView(number: UInt64, after view: View, _ observed: Observations) -> View? {
-        planView(after: view, observed, forcing: ForcedJump(above: number, after: view))
+    /// Plans the view with which a majority overrides the view numbered `number`, which other nodes forced without that
+    /// majority. Returns nil if no voter remains.
+    public static func viewOverridingForcedView(number: UInt64, after view: View, given observed: Observations) -> View?
+    {
+        planView(after: view, given: observed, forcedJump: ForcedJump(above: number, after: view))
     }
 
     /// Plans the view that an operator forces, which contains only the living members. Ledgers without a listed replica
     /// on those members are recorded in `losses`.
     ///
     /// - Returns: Nil if no member is alive.
-    public static func recoveryView(after view: View, _ observed: Observations, salt: UInt64) -> View? {
-        planView(after: view, markingMissingMembersGone(view, observed), forcing: ForcedJump(salt: salt, isFinal: true))
+    public static func recoveryView(after view: View, given observed: Observations, randomSalt: UInt64) -> View? {
+        planView(
+            after: view, given: observationsMarkingMissingMembersGone(of: view, in: observed),
+            forcedJump: ForcedJump(salt: randomSalt, isFinal: true))
     }
 
     /// Returns the replicas whose log positions should be queried before a view is forced.
-    public static func replicasToQueryBeforeForcing(
-        _ view: View, _ observed: Observations
+    public static func replicasToQueryBeforeForcingView(
+        after view: View, given observed: Observations
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        replicasToQuery(view, observed, ForcedJump(salt: 0, isFinal: true))
+        replicasToQueryBeforeFailover(in: view, given: observed, forcedJump: ForcedJump(salt: 0, isFinal: true))
     }
 
-    static func markingMissingMembersGone(_ view: View, _ observed: Observations) -> Observations {
+    static func observationsMarkingMissingMembersGone(of view: View, in observed: Observations) -> Observations {
         var observed = observed
         let alive = Set(observed.nodes.filter { $0.condition == .alive }.map(\.id.name))
         observed.nodes.removeAll { !alive.contains($0.id.name) }
@@ -120,14 +127,14 @@ extension ViewPlanner {
         return observed
     }
 
-    /// Returns whether the voter is alive and still has its listed disk.
-    static func isVoterAlive(_ voter: StoreHolder, _ observed: Observations) -> Bool {
+    /// Returns whether the voter is alive and still has the disk that the view lists for it.
+    static func isVoterAlive(_ voter: StoreHolder, in observed: Observations) -> Bool {
         observed.nodes.contains {
             $0.id.name == voter.name && $0.profile.disk == voter.store && $0.condition == .alive
         }
     }
 
-    static func hasMajority(_ view: View, _ observed: Observations) -> Bool {
-        view.voters.count { isVoterAlive($0, observed) } >= view.majority
+    static func hasLivingVoterMajority(_ view: View, in observed: Observations) -> Bool {
+        view.voters.count { isVoterAlive($0, in: observed) } >= view.majority
     }
 }

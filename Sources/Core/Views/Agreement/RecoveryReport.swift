@@ -32,12 +32,12 @@ public struct RecoveryReport: Hashable, Sendable {
     public init(_ view: View, _ observed: Observations) {
         viewNumber = view.number
         voters = view.voters.count
-        missingVoters = view.voters.filter { !ViewPlanner.isVoterAlive($0, observed) }.map { voter in
+        missingVoters = view.voters.filter { !ViewPlanner.isVoterAlive($0, in: observed) }.map { voter in
             MissingVoter(
                 name: voter.name,
                 hasOtherDisk: observed.nodes.contains { $0.id.name == voter.name && $0.condition == .alive })
         }
-        let situation = PlannedMembers(view, ViewPlanner.markingMissingMembersGone(view, observed))
+        let situation = PlannedMembers(view, ViewPlanner.observationsMarkingMissingMembersGone(of: view, in: observed))
         let ledgers = view.ledgers.map { ledger in
             Ledger(
                 id: ledger.id, founder: ledger.founder.name, primary: ledger.primary.name,

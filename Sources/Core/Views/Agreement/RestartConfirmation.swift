@@ -2,48 +2,53 @@ import ApusPrimitives
 
 /// The progress of a starting process in confirming that its view is current. See "Restart" in `ViewAgreement`.
 ///
-/// States: unconfirmed -> confirmed and in a cold start -> running. The cold start is skipped if a voter was running.
+/// The states are unconfirmed, cold start, and running, in that order. A *cold start* is the wait for all voters after
+/// the whole cluster was down, and is skipped if any voter was running.
 struct RestartConfirmation: Sendable {
     private(set) var isConfirmed = false
-    /// The end of the cold start. Nil if no cold start is in progress.
+    /// The deadline for waiting for all voters after the whole cluster was down (a cold start). Nil if no cold start is
+    /// in progress.
     private(set) var coldStartUntil: Instant?
     /// The voters of the newest view that have reported to this process that they know no later view.
     private(set) var voters: [StoreHolder] = []
     /// When the voters are queried next. Nil if no query is needed.
     private(set) var nextRequest: Instant?
-    /// Whether any confirming voter was running, which rules out a cold start.
+    /// Whether any voter that confirmed the view was already running. If so, the cluster was not completely down, and
+    /// no cold start wait is needed.
     private var hasSeenRunningVoter = false
 
     /// Whether the process is confirmed and its cold start, if any, has ended.
     var isRunning: Bool { isConfirmed && coldStartUntil == nil }
 
-    /// Schedules the next query, unless the process is confirmed or `time` is nil.
-    mutating func scheduleRequest(at time: Instant?) { nextRequest = isConfirmed ? nil : time }
+    /// Sets when the voters are next queried for confirmation. No query is scheduled if the process is already
+    /// confirmed or `time` is nil.
+    mutating func scheduleConfirmationRequest(at time: Instant?) { nextRequest = isConfirmed ? nil : time }
 
-    /// Discards the reports about the previous view.
-    mutating func discardReports() {
+    /// Discards the voters' confirmations, which refer to the previous view.
+    mutating func discardVoterReports() {
         voters = []
         hasSeenRunningVoter = false
     }
 
     mutating func recordRunningVoter() { hasSeenRunningVoter = true }
 
-    /// Counts a voter's report. Returns false if the report is a duplicate or is no longer needed.
-    mutating func addReport(from voter: StoreHolder) -> Bool {
+    /// Counts a voter's confirmation that it knows no later view. Returns false if the voter was already counted, or
+    /// the process is already confirmed.
+    mutating func addReportIfNew(from voter: StoreHolder) -> Bool {
         guard !isConfirmed, !voters.contains(voter) else { return false }
         voters.append(voter)
         return true
     }
 
     /// Marks the process as confirmed. Returns false if it already was.
-    mutating func markConfirmed() -> Bool {
+    mutating func markConfirmedIfNeeded() -> Bool {
         guard !isConfirmed else { return false }
         isConfirmed = true
         nextRequest = nil
         return true
     }
 
-    /// Begins a cold start unless a voter was running, and returns whether it began.
+    /// Begins the cold start wait for all voters, unless a voter was already running. Returns whether the wait began.
     mutating func beginColdStartIfNeeded(until deadline: Instant) -> Bool {
         invariant(isConfirmed && coldStartUntil == nil, "a cold start must directly follow the confirmation")
         guard !hasSeenRunningVoter else { return false }
@@ -52,5 +57,5 @@ struct RestartConfirmation: Sendable {
     }
 
     /// Ends the cold start. Returns false if none was in progress.
-    mutating func endColdStart() -> Bool { coldStartUntil.take() != nil }
+    mutating func endColdStartIfActive() -> Bool { coldStartUntil.take() != nil }
 }

@@ -28,16 +28,18 @@ public struct TieBreaker: Sendable {
         case disconnected
         /// This node installed a view. `isVoter` is true if this node votes on the next view.
         case installed(View, isVoter: Bool)
-        /// `ViewAgreement` requests a claim of this view number.
+        /// `ViewAgreement` requests that view `number` be claimed in the registry, which is valid only while `marker`
+        /// still exists there.
         case claim(number: UInt64, marker: UInt64)
-        /// A query finished. The name is the value that the key now has, or nil if the query failed.
+        /// A registry query finished. The `NodeName` is the value now stored under the query's key, or nil if the query
+        /// failed.
         case queryCompleted(Query, NodeName?)
         case tick
     }
 
     public enum Effect: Hashable, Sendable {
-        /// Requests that the name be stored under the key with the TTL, unless the key exists. The caller reports the
-        /// key's resulting value with `.queryCompleted`.
+        /// Requests that `Query.name` be stored in the registry under `Query.key` with the query's TTL, unless the key
+        /// exists. The caller reports the key's resulting value with `.queryCompleted`.
         case query(Query)
         /// The claim succeeded. The caller forwards this as `ViewAgreement.Event.claimGranted`.
         case granted(number: UInt64)
@@ -49,7 +51,7 @@ public struct TieBreaker: Sendable {
 
     public struct Query: Hashable, Sendable {
         let id: UInt64
-        /// A view number or a marker. Markers have the highest bit set.
+        /// The registry key: either a view number to claim, or a random marker. Markers have the highest bit set.
         public let key: UInt64
         public let name: NodeName
         public let ttl: Duration
@@ -62,10 +64,10 @@ public struct TieBreaker: Sendable {
         case confirm(number: UInt64, marker: UInt64)
     }
 
-    private static let written = sentinelName("mark")
-    private static let missing = sentinelName("missing")
+    private static let written = makeSentinelNodeName("mark")
+    private static let missing = makeSentinelNodeName("missing")
 
-    private static func sentinelName(_ text: String) -> NodeName {
+    private static func makeSentinelNodeName(_ text: String) -> NodeName {
         guard let name = NodeName(text) else { preconditionFailure("\(text) is not a valid node name") }
         return name
     }
@@ -73,19 +75,19 @@ public struct TieBreaker: Sendable {
     private let myself: NodeName
     private var random: SeededGenerator
     private var lastQuery: UInt64 = 0
-    private var pendingQueries: [UInt64: Purpose] = [:]  // Bound: outstanding Redis queries.
+    private var pendingQueries: [UInt64: Purpose] = [:]  // Bound: one entry per Redis query in flight.
 
     private var isConnected = false
     private var wasConnected = false
     private var view: View?
     private var isVoter = false
-    /// A marker that has been written to the registry, but that no view uses yet.
+    /// A marker key that has been written to the registry, but that no view uses yet. Nil if there is none.
     private var spareMarker: UInt64?
     private var writeAt = Instant.zero
     private var checkAt = Instant.distantFuture
-    /// The installed view's marker, if that marker was found missing or may have been lost.
+    /// The installed view's marker key, if it was found missing from the registry or may have been lost. Otherwise nil.
     private var lostMarker: UInt64?
-    /// The end of the cooldown, during which this node offers no marker for a new view.
+    /// The time until which a reconnected registry is not trusted, so that this node offers no marker for a new view.
     private var cooldownUntil = Instant.zero
     private var cooldown = Limits.tieCooldown
     private var isCoolingDown = false
@@ -95,10 +97,12 @@ public struct TieBreaker: Sendable {
         random = SeededGenerator(seed: seed)
     }
 
-    /// Returns a marker for the next view, or nil if no marker is usable now.
+    /// Returns the marker (a random registry key that detects data loss) for the next two-voter view, or nil if no
+    /// marker is usable now.
     public func availableMarker(at now: Instant) -> UInt64? { isConnected && now >= cooldownUntil ? spareMarker : nil }
 
-    /// Whether the installed view's marker can no longer validate claims.
+    /// Whether the installed view's marker is missing from the registry or the registry is unreachable, so that
+    /// tiebreak claims cannot be trusted.
     public var isMarkerLost: Bool { view?.tieMarker.map { !isConnected || lostMarker == $0 } ?? false }
 
     /// The time at which the next `.tick` is due. Nil if nothing is scheduled.
@@ -128,13 +132,14 @@ public struct TieBreaker: Sendable {
             effects.append(.changed)
         case .installed(let view, let isVoter): install(view, isVoter: isVoter, at: now)
         case .claim(let number, let marker): claimViewNumber(number, marker: marker, into: &effects)
-        case .queryCompleted(let query, let name): handleQueryResult(query, name, at: now, into: &effects)
+        case .queryCompleted(let query, let name): handleQueryResult(query, storedValue: name, at: now, into: &effects)
         case .tick: break
         }
         performDueActions(at: now, into: &effects)
     }
 
-    /// Whether the view has at most three voters, so that the next view may have two.
+    /// Whether the installed view has at most three voters. The next view may then have two voters, and need a tiebreak
+    /// marker.
     private var mayNeedMarker: Bool { view.map { $0.voters.count <= 3 } ?? false }
     private var isWriting: Bool { pendingQueries.values.contains { if case .write = $0 { true } else { false } } }
 
@@ -167,21 +172,23 @@ public struct TieBreaker: Sendable {
         if spareMarker == nil, !isWriting, now >= writeAt {
             let marker = random.next() | 1 << 63
             sendRegistryQuery(
-                for: .write(marker: marker), key: marker, name: Self.written, ttl: Limits.tieMarkerTTL, into: &effects)
+                for: .write(marker: marker), key: marker, valueIfAbsent: Self.written, ttl: Limits.tieMarkerTTL,
+                into: &effects)
         }
         if now >= checkAt, let marker = view?.tieMarker {
             checkAt = now + Limits.tieMarkerCheckInterval
             sendRegistryQuery(
-                for: .check(marker: marker), key: marker, name: Self.missing, ttl: Limits.tieMarkerTTL, into: &effects)
+                for: .check(marker: marker), key: marker, valueIfAbsent: Self.missing, ttl: Limits.tieMarkerTTL,
+                into: &effects)
         }
     }
 
     private mutating func sendRegistryQuery(
-        for purpose: Purpose, key: UInt64, name: NodeName, ttl: Duration, into effects: inout [Effect]
+        for purpose: Purpose, key: UInt64, valueIfAbsent: NodeName, ttl: Duration, into effects: inout [Effect]
     ) {
         lastQuery += 1
         pendingQueries[lastQuery] = purpose
-        effects.append(.query(Query(id: lastQuery, key: key, name: name, ttl: ttl)))
+        effects.append(.query(Query(id: lastQuery, key: key, name: valueIfAbsent, ttl: ttl)))
     }
 
     private mutating func claimViewNumber(_ number: UInt64, marker: UInt64, into effects: inout [Effect]) {
@@ -194,13 +201,13 @@ public struct TieBreaker: Sendable {
         }
         if !isPending {
             sendRegistryQuery(
-                for: .claim(number: number, marker: marker), key: number, name: myself, ttl: Limits.claimTTL,
+                for: .claim(number: number, marker: marker), key: number, valueIfAbsent: myself, ttl: Limits.claimTTL,
                 into: &effects)
         }
     }
 
     private mutating func handleQueryResult(
-        _ query: Query, _ name: NodeName?, at now: Instant, into effects: inout [Effect]
+        _ query: Query, storedValue name: NodeName?, at now: Instant, into effects: inout [Effect]
     ) {
         // Ignores the result of a query that was sent to a replaced registry or over a closed connection.
         guard let purpose = pendingQueries.removeValue(forKey: query.id) else { return }
@@ -213,21 +220,22 @@ public struct TieBreaker: Sendable {
                 writeAt = now + Limits.tieMarkerRetryDelay
             }
         case .check(let marker):
-            handleMarkerCheck(marker, name, into: &effects)
+            detectLostMarker(marker, storedValue: name, into: &effects)
             if name == Self.written, now - cooldownUntil > Limits.maximumTieCooldown { cooldown = Limits.tieCooldown }
         case .claim(let number, let marker):
             guard let name else { return }
             guard name == myself else { return effects.append(.taken(number: number, by: name)) }
             sendRegistryQuery(
-                for: .confirm(number: number, marker: marker), key: marker, name: Self.missing,
+                for: .confirm(number: number, marker: marker), key: marker, valueIfAbsent: Self.missing,
                 ttl: Limits.tieMarkerTTL, into: &effects)
         case .confirm(let number, let marker):
-            handleMarkerCheck(marker, name, into: &effects)
+            detectLostMarker(marker, storedValue: name, into: &effects)
             if name == Self.written { effects.append(.granted(number: number)) }
         }
     }
 
-    private mutating func handleMarkerCheck(_ marker: UInt64, _ name: NodeName?, into effects: inout [Effect]) {
+    private mutating func detectLostMarker(_ marker: UInt64, storedValue name: NodeName?, into effects: inout [Effect])
+    {
         guard let name, name != Self.written, view?.tieMarker == marker, lostMarker != marker else { return }
         lostMarker = marker
         effects.append(.changed)
@@ -235,15 +243,18 @@ public struct TieBreaker: Sendable {
 }
 
 extension Limits {
-    /// The TTL of a marker in the registry. An expired marker counts as lost, and is replaced.
+    /// The TTL of a tiebreak marker, the registry key that proves that the registry has lost no data. An expired marker
+    /// counts as lost, and is replaced.
     public static let tieMarkerTTL = Duration.seconds(30 * 86_400)
-    /// The TTL of a claim, which must outlive any marker that existed when the claim was made.
+    /// The TTL of a voter's claim on a view number in the registry. A claim must outlive any marker that existed when
+    /// the claim was made.
     public static let claimTTL = tieMarkerTTL * 2
-    /// The interval between checks that the marker still exists.
+    /// The interval between checks that the tiebreak marker still exists in the registry.
     public static let tieMarkerCheckInterval = Duration.seconds(10)
     /// The delay before a failed marker write is retried.
     public static let tieMarkerRetryDelay = Duration.seconds(1)
-    /// How long a reconnected registry must stay connected before it is trusted again. Doubles with each reconnection.
+    /// How long a reconnected registry must stay connected before it is trusted to break ties again. The wait doubles
+    /// with each reconnection.
     public static let tieCooldown = Duration.seconds(5)
     public static let maximumTieCooldown = Duration.seconds(600)
 }

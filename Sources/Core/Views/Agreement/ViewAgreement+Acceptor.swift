@@ -4,25 +4,25 @@ extension ViewAgreement {
     /// Handles a prepare request (Paxos phase 1). A repeated request gets another response, because the first response
     /// may have been lost.
     mutating func handlePrepare(
-        _ ballot: Ballot, _ sender: ViewMessage.Sender, at now: Instant, into effects: inout [Effect]
+        _ ballot: Ballot, from sender: ViewMessage.Sender, at now: Instant, into effects: inout [Effect]
     ) {
         guard ballot.name == sender.id.name else { return }
         if let promised = record.promised, ballot < promised {
-            replyWhenDurable(sender, .reject(ballot, promised: promised), into: &effects)
+            replyWhenDurable(to: sender, with: .reject(ballot, promised: promised), into: &effects)
             return
         }
         recordPromise(ballot)
-        replyWhenDurable(sender, .promise(ballot, accepted: record.accepted), into: &effects)
-        deferOwnProposal(to: ballot, at: now)
+        replyWhenDurable(to: sender, with: .promise(ballot, accepted: record.accepted), into: &effects)
+        postponeOwnProposal(inFavorOf: ballot, at: now)
     }
 
     /// Handles a proposal (Paxos phase 2), and accepts the view if it is valid and no higher ballot was promised.
     mutating func handleProposal(
-        _ view: View, in ballot: Ballot, _ sender: ViewMessage.Sender, at now: Instant, into effects: inout [Effect]
+        _ view: View, in ballot: Ballot, from sender: ViewMessage.Sender, at now: Instant, into effects: inout [Effect]
     ) {
         guard ballot.name == sender.id.name, let current = record.view else { return }
         if let promised = record.promised, ballot < promised {
-            replyWhenDurable(sender, .reject(ballot, promised: promised), into: &effects)
+            replyWhenDurable(to: sender, with: .reject(ballot, promised: promised), into: &effects)
             return
         }
         if let accepted = record.accepted, accepted.ballot == ballot {
@@ -43,8 +43,8 @@ extension ViewAgreement {
             record.accepted = AcceptedView(ballot: ballot, view: view)
             writes.markDirty()
         }
-        replyWhenDurable(sender, .accepted(ballot), into: &effects)
-        deferOwnProposal(to: ballot, at: now)
+        replyWhenDurable(to: sender, with: .accepted(ballot), into: &effects)
+        postponeOwnProposal(inFavorOf: ballot, at: now)
     }
 
     private mutating func recordPromise(_ ballot: Ballot) {
@@ -55,12 +55,13 @@ extension ViewAgreement {
         writes.markDirty()
     }
 
-    /// Replies to a proposer, which may be this node, once the record that the reply reflects is on disk.
+    /// Sends a reply to a proposer once the current voter record is on disk. If the proposer is this node, the reply is
+    /// counted locally instead.
     private mutating func replyWhenDurable(
-        _ proposer: ViewMessage.Sender, _ body: ViewMessage.Body, into effects: inout [Effect]
+        to proposer: ViewMessage.Sender, with body: ViewMessage.Body, into effects: inout [Effect]
     ) {
         guard let view = record.view else { return }
-        let message = makeMessage(body, about: view.number &+ 1)
+        let message = makeMessage(body, viewNumber: view.number &+ 1)
         if proposer.id == myself.id {
             writes.deferUntilDurable(.count(message))
         } else {

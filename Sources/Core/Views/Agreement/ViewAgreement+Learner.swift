@@ -24,8 +24,8 @@ extension ViewAgreement {
             return
         }
         guard let known = record.view else {
-            // If the view lists this disk under an earlier generation, the node was admitted but exited before it
-            // learned of the view. The node may be a voter that the majority needs.
+            // If the view lists this disk under an earlier generation, this node was admitted but exited before it
+            // learned of the view. It must adopt the view, because it may be a voter that the majority needs.
             let isListed = view.members.contains { $0.voter == myself.voter }
             guard settings.joinsFirstView || isListed else { return }
             adoptDecidedView(view, at: now)
@@ -42,26 +42,26 @@ extension ViewAgreement {
         }
     }
 
-    /// Records a decided view. Paxos moves on to the next view immediately, and `.install` follows once the record is
-    /// on disk.
+    /// Records a decided view in the voter record. Voting on the following view can start immediately, but the
+    /// `.install` effect is emitted only once the record is on disk.
     mutating func adoptDecidedView(_ view: View, at now: Instant) {
         record.view = view
         record.promised = nil
         record.accepted = nil
         writes.markDirty()
-        // Drops pending votes for the decided view. They are useless, and the record that they reflect may never be
-        // written.
+        // Drops the replies that are waiting for the disk. The view is decided, so they are no longer needed, and the
+        // record that they reflect may never be written.
         writes.dropDeferredVotes()
         attempt = nil
         desired = nil
         proposeAt = nil
         failures = 0
         highestRound = 0
-        confirmation.discardReports()
+        confirmation.discardVoterReports()
         claimed = nil
         claimAt = nil
         peers.removeGenerations(exceptFor: view.voters)
-        confirmation.scheduleRequest(at: view.member(myself.id) != nil ? nil : now)
+        confirmation.scheduleConfirmationRequest(at: view.member(myself.id) != nil ? nil : now)
         writes.deferUntilDurable(.install(view))
     }
 
@@ -70,7 +70,7 @@ extension ViewAgreement {
         effects.append(.install(view))
         let isNewest = record.view?.number == view.number
         if view.member(myself.id) != nil {
-            if confirmation.markConfirmed() { effects.append(.confirmed) }
+            if confirmation.markConfirmedIfNeeded() { effects.append(.confirmed) }
             endColdStart(at: now, into: &effects)
             scheduleProposalIfNeeded(at: now)
         } else if isNewest, isMajority(confirmation.voters) {
@@ -81,11 +81,11 @@ extension ViewAgreement {
     func replyToViewRequest(_ message: ViewMessage, into effects: inout [Effect]) {
         let known = record.view?.number ?? 0
         let reply: ViewMessage
-        if let view = record.view, message.isRequestFromNode(lackingView: view.number) {
-            reply = makeMessage(.decided(view), about: view.number)
+        if let view = record.view, message.isRequestFromNode(lackingViewNumber: view.number) {
+            reply = makeMessage(.decided(view), viewNumber: view.number)
         } else {
             let requester = message.sender.id.generation
-            reply = makeMessage(.current(requester: requester, isRunning: confirmation.isRunning), about: known)
+            reply = makeMessage(.current(requester: requester, isRunning: confirmation.isRunning), viewNumber: known)
         }
         effects.append(.send(reply, to: message.sender.id.name, address: message.sender.address))
     }
@@ -93,58 +93,64 @@ extension ViewAgreement {
     /// Requests view `number` from a peer if it is newer than the known view. Requests for one number are rate-limited.
     /// A lost request is repeated when a peer mentions the number again.
     mutating func fetchViewIfNewer(
-        _ number: UInt64, from name: NodeName, _ address: Address, at now: Instant, into effects: inout [Effect]
+        number: UInt64, from name: NodeName, address: Address, at now: Instant, into effects: inout [Effect]
     ) {
         let known = record.view?.number ?? 0
         guard number > known, name != myself.id.name else { return }
         if let lastFetch, lastFetch.number >= number, now - lastFetch.at < settings.fetchInterval { return }
         lastFetch = (number, now)
-        effects.append(.send(makeMessage(.wantView, about: known), to: name, address: address))
+        effects.append(.send(makeMessage(.wantView, viewNumber: known), to: name, address: address))
     }
 
     // MARK: Confirmation after a restart
 
     mutating func requestRestartConfirmation(at now: Instant, into effects: inout [Effect]) {
-        guard !isConfirmed, let view = record.view else { return confirmation.scheduleRequest(at: nil) }
-        confirmation.scheduleRequest(at: now + settings.confirmationInterval)
+        guard !isConfirmed, let view = record.view else { return confirmation.scheduleConfirmationRequest(at: nil) }
+        confirmation.scheduleConfirmationRequest(at: now + settings.confirmationInterval)
         // A restart interrupted a ballot whose view may have been chosen, so this voter must finish the decision.
         if record.accepted != nil, proposeAt == nil, attempt == nil {
             proposeAt = now + decisionTimeout + rankDelay * rank
         }
         for voter in view.voters where voter.name != myself.id.name {
             guard let address = address(of: voter.name) else { continue }
-            effects.append(.send(makeMessage(.wantView, about: view.number), to: voter.name, address: address))
+            effects.append(.send(makeMessage(.wantView, viewNumber: view.number), to: voter.name, address: address))
         }
-        countConfirmation(from: myself.voter, at: now, into: &effects)
+        countRestartConfirmation(from: myself.voter, at: now, into: &effects)
     }
 
-    mutating func handleConfirmation(
-        _ message: ViewMessage, requester: Generation, isRunning: Bool, at now: Instant, into effects: inout [Effect]
+    mutating func handleRestartConfirmation(
+        _ message: ViewMessage, requester: Generation, isSenderRunning: Bool, at now: Instant,
+        into effects: inout [Effect]
     ) {
         guard let view = record.view, requester == myself.id.generation else { return }
         guard (1...view.number).contains(message.number) else {
             let sender = message.sender
-            fetchViewIfNewer(message.number, from: sender.id.name, sender.address, at: now, into: &effects)
+            fetchViewIfNewer(
+                number: message.number, from: sender.id.name, address: sender.address, at: now, into: &effects)
             return
         }
         let isVoter = view.voters.contains(message.sender.voter)
-        if isVoter, isRunning {
+        if isVoter, isSenderRunning {
             confirmation.recordRunningVoter()
             if isConfirmed { endColdStart(at: now, into: &effects) }
         }
-        countConfirmation(from: message.sender.voter, at: now, into: &effects)
+        countRestartConfirmation(from: message.sender.voter, at: now, into: &effects)
     }
 
-    private mutating func countConfirmation(from voter: StoreHolder, at now: Instant, into effects: inout [Effect]) {
-        guard let view = record.view, view.voters.contains(voter), confirmation.addReport(from: voter) else { return }
+    private mutating func countRestartConfirmation(
+        from voter: StoreHolder, at now: Instant, into effects: inout [Effect]
+    ) {
+        guard let view = record.view, view.voters.contains(voter), confirmation.addReportIfNew(from: voter) else {
+            return
+        }
         guard isMajority(confirmation.voters), installed?.number == view.number else { return }
         confirmRestartByMajority(at: now, into: &effects)
     }
 
-    /// Confirms this process after a majority has reported no later view. If none of those voters was running, the
-    /// whole cluster was down, and a cold start begins.
+    /// Confirms that this process's view is current, after a majority of the voters has reported no later view. If none
+    /// of those voters was running, the whole cluster was down, and the cold start wait for all voters begins.
     private mutating func confirmRestartByMajority(at now: Instant, into effects: inout [Effect]) {
-        guard confirmation.markConfirmed() else { return }
+        guard confirmation.markConfirmedIfNeeded() else { return }
         effects.append(.confirmed)
         guard confirmation.beginColdStartIfNeeded(until: now + settings.coldStartTimeout) else {
             return scheduleProposalIfNeeded(at: now)
@@ -152,8 +158,8 @@ extension ViewAgreement {
         endColdStartIfAllVotersPresent(at: now, into: &effects)
     }
 
-    /// Ends the cold start if every voter has responded or is alive according to gossip. A voter that lost its disk
-    /// counts as present, because waiting cannot restore the disk.
+    /// Ends the cold start wait if every voter has responded or is alive according to gossip. A voter that lost its
+    /// disk counts as present, because waiting cannot restore the disk.
     mutating func endColdStartIfAllVotersPresent(at now: Instant, into effects: inout [Effect]) {
         guard coldStartUntil != nil, let view = record.view else { return }
         let areAllPresent = view.voters.allSatisfy { voter in
@@ -163,7 +169,7 @@ extension ViewAgreement {
     }
 
     mutating func endColdStart(at now: Instant, into effects: inout [Effect]) {
-        guard confirmation.endColdStart() else { return }
+        guard confirmation.endColdStartIfActive() else { return }
         effects.append(.coldStartEnded)
         scheduleProposalIfNeeded(at: now)
     }
@@ -174,9 +180,9 @@ extension ViewAgreement {
 }
 
 extension ViewMessage {
-    /// Returns whether this message is a request from a node that does not have view `known` yet. A ballot for view n +
-    /// 1 shows that the sender has view n.
-    fileprivate func isRequestFromNode(lackingView known: UInt64) -> Bool {
+    /// Returns whether this message is a request from a node that does not yet have the view numbered `known`. A node
+    /// that starts a ballot for view n + 1 has view n.
+    fileprivate func isRequestFromNode(lackingViewNumber known: UInt64) -> Bool {
         switch body {
         case .prepare, .propose: number <= known
         case .wantView: number < known

@@ -1,10 +1,11 @@
 import ApusPrimitives
 
 extension ViewAgreement {
-    /// Returns this voter's reply to a permit request, based on the in-memory record. An accepted view takes effect
-    /// here before it is durable, and so before the vote for that view is sent.
+    /// Returns this voter's reply to a request for the permit to start tasks. The reply is based on the in-memory
+    /// record, so an accepted view affects permits even before the vote for that view is durable and sent.
     public func permitReply(to request: PermitRequest) -> PermitReply {
         PermitReply(
-            number: request.number, disk: myself.profile.disk, verdict: PermitPolicy.verdict(on: request, by: record))
+            number: request.number, disk: myself.profile.disk, verdict: PermitPolicy.verdict(on: request, given: record)
+        )
     }
 }

@@ -9,7 +9,7 @@ extension ViewAgreement {
         }
 
         var ballot: Ballot
-        /// Whether the ballot is to decide a forced view.
+        /// Whether the ballot decides a forced view, which does not need a majority of the voters.
         let isForced: Bool
         var phase: Phase
         /// The distinct voters that have voted in the current phase.
@@ -17,8 +17,8 @@ extension ViewAgreement {
         var deadline: Instant
     }
 
-    /// Replaces the view that this node wants to propose, and schedules a ballot. A ballot fixes its proposal only
-    /// after phase 1, so changes that arrive until then are batched.
+    /// Replaces the view that this node wants to propose, and schedules a ballot. Nil withdraws the proposal. A ballot
+    /// chooses its view only after Paxos phase 1, so later calls until then are batched into the same ballot.
     mutating func setDesiredView(_ view: View?, at now: Instant) {
         guard let current = record.view, let view,
             view.number == current.number &+ 1 || view.isForced(after: current)
@@ -36,7 +36,8 @@ extension ViewAgreement {
         if proposeAt == nil { proposeAt = now + rankDelay * rank }
     }
 
-    /// Whether other nodes forced a view without this majority, which must now decide a higher view.
+    /// Whether other nodes have forced a view without this node's majority, so that the majority must now decide a view
+    /// with a higher number.
     private var isOutbidding: Bool { record.view.map { $0.number < numberToOutbid } ?? false }
 
     /// Abandons the current ballot and schedules a new one without backoff. Called when the required quorum has
@@ -48,16 +49,18 @@ extension ViewAgreement {
         proposeAt = now + rankDelay * rank
     }
 
-    /// The number of living voters whose names sort before this node's name.
+    /// This node's position in the order of proposers: the number of living voters whose names sort before this node's
+    /// name.
     var rank: Int {
         guard let voters = record.view?.voters else { return 0 }
         return voters.count { $0.name < myself.id.name && peers[$0.name]?.isAlive ?? true }
     }
 
-    /// Delays this node's next ballot so that another voter's ballot can finish. If that ballot stalls after this node
-    /// accepted its view, the view may have been chosen, so this node proposes it even without a desired view of its
-    /// own.
-    mutating func deferOwnProposal(to ballot: Ballot, at now: Instant) {
+    /// Delays this node's next ballot so that another voter's ballot can finish.
+    ///
+    /// If this node has accepted that ballot's view and the ballot stalls, the view may already have been chosen. This
+    /// node then proposes that view, even if it has no desired view of its own.
+    mutating func postponeOwnProposal(inFavorOf ballot: Ballot, at now: Instant) {
         guard ballot.name != myself.id.name, attempt == nil, isVoter else { return }
         guard desired != nil || record.accepted != nil else { return }
         proposeAt = now + decisionTimeout + rankDelay * rank
@@ -74,58 +77,58 @@ extension ViewAgreement {
         attempt = Attempt(
             ballot: ballot, isForced: desired?.isForced(after: view) ?? false, phase: .preparing(best: nil),
             deadline: now + phaseTimeout)
-        pace.recordRequest(ballot, isProposal: false, at: now)
+        pace.recordVoteRequest(ballot, isProposal: false, at: now)
         sendToOtherVoters(.prepare(ballot), into: &effects)
-        let sender = makeMessage(.prepare(ballot), about: 0).sender
-        handlePrepare(ballot, sender, at: now, into: &effects)
+        let sender = makeMessage(.prepare(ballot), viewNumber: 0).sender
+        handlePrepare(ballot, from: sender, at: now, into: &effects)
     }
 
     mutating func countPromise(
-        _ ballot: Ballot, _ accepted: AcceptedView?, of voter: StoreHolder, at now: Instant,
+        for ballot: Ballot, acceptedView accepted: AcceptedView?, from voter: StoreHolder, at now: Instant,
         into effects: inout [Effect]
     ) {
         guard var attempt, attempt.ballot == ballot, case .preparing(var best) = attempt.phase,
             !attempt.votes.contains(voter), let current = record.view
         else { return }
         if let accepted, best.map({ $0.ballot < accepted.ballot }) ?? true {
-            // A minority cannot know whether the normal view that it accepted was chosen. A forced view has a different
-            // number, so the ballot can ignore that view. An accepted forced view may have been chosen, and must be
-            // kept.
+            // A forced ballot can ignore an accepted normal view: a minority cannot know whether that view was chosen,
+            // and the forced view has a different number anyway. An accepted forced view may have been chosen, and must
+            // be kept.
             if !attempt.isForced || accepted.view.isForced(after: current) { best = accepted }
         }
         attempt.votes.append(voter)
         attempt.phase = .preparing(best: best)
         self.attempt = attempt
-        guard isQuorum(attempt.votes, of: attempt) else { return }
+        guard isQuorum(attempt.votes, for: attempt) else { return }
 
         // The missing voters have returned, so a majority can decide a normal view instead.
         if attempt.isForced, !isOutbidding, isMajority(attempt.votes) { return abandonBallot(at: now) }
         // Paxos requires proposing any view that a lower ballot may have chosen.
         guard let view = best?.view ?? desired, attempt.isForced == view.isForced(after: current) || best != nil else {
-            // The desired view was withdrawn. If this node's own vote, not yet durable, holds an accepted view, a later
-            // ballot retries it.
+            // The desired view was withdrawn, so there is nothing to propose. If this node has itself accepted a view
+            // that its vote has not reported yet, a later ballot proposes that view.
             abandonBallot(at: now)
             return
         }
         attempt.phase = .proposing(view)
         attempt.votes = []
         attempt.deadline = now + phaseTimeout
-        pace.recordRequest(ballot, isProposal: true, at: now)
+        pace.recordVoteRequest(ballot, isProposal: true, at: now)
         self.attempt = attempt
         sendToOtherVoters(.propose(ballot, view), into: &effects)
-        let sender = makeMessage(.propose(ballot, view), about: 0).sender
-        handleProposal(view, in: ballot, sender, at: now, into: &effects)
+        let sender = makeMessage(.propose(ballot, view), viewNumber: 0).sender
+        handleProposal(view, in: ballot, from: sender, at: now, into: &effects)
     }
 
     mutating func countAcceptance(
-        _ ballot: Ballot, of voter: StoreHolder, at now: Instant, into effects: inout [Effect]
+        of ballot: Ballot, from voter: StoreHolder, at now: Instant, into effects: inout [Effect]
     ) {
         guard var attempt, attempt.ballot == ballot, case .proposing(let view) = attempt.phase,
             !attempt.votes.contains(voter)
         else { return }
         attempt.votes.append(voter)
         self.attempt = attempt
-        guard isQuorum(attempt.votes, of: attempt) else { return }
+        guard isQuorum(attempt.votes, for: attempt) else { return }
         announceDecidedView(view, into: &effects)
         adoptDecidedView(view, at: now)
     }
@@ -152,7 +155,7 @@ extension ViewAgreement {
         guard let view = record.view else { return }
         for voter in view.voters where voter.name != myself.id.name {
             guard let address = address(of: voter.name) else { continue }
-            effects.append(.send(makeMessage(body, about: view.number &+ 1), to: voter.name, address: address))
+            effects.append(.send(makeMessage(body, viewNumber: view.number &+ 1), to: voter.name, address: address))
         }
     }
 
@@ -164,7 +167,7 @@ extension ViewAgreement {
             guard let address = peers[name]?.address ?? view.member(name)?.profile.peer ?? address(of: name) else {
                 continue
             }
-            effects.append(.send(makeMessage(.decided(view), about: view.number), to: name, address: address))
+            effects.append(.send(makeMessage(.decided(view), viewNumber: view.number), to: name, address: address))
         }
     }
 }

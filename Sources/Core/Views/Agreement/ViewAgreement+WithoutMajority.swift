@@ -31,9 +31,9 @@ import ApusPrimitives
 extension ViewAgreement {
     // MARK: Voter liveness
 
-    mutating func updatePeers(_ all: [Peer], at now: Instant, into effects: inout [Effect]) {
+    mutating func updatePeers(_ knownPeers: [Peer], at now: Instant, into effects: inout [Effect]) {
         let couldBefore = mayDecideAlone
-        peers.updatePeers(all, voters: record.view?.voters ?? [])
+        peers.updatePeers(knownPeers, voters: record.view?.voters ?? [])
         endColdStartIfAllVotersPresent(at: now, into: &effects)
         if !couldBefore, mayDecideAlone { restartBallot(at: now) }
     }
@@ -51,7 +51,7 @@ extension ViewAgreement {
         return view.voters.first { $0 != myself.voter }
     }
 
-    /// Whether this process is confirmed and the current view lists its generation.
+    /// Whether this process has confirmed that its view is current, and that view lists this process as a member.
     private var isEstablished: Bool { isConfirmed && record.view?.member(myself.id) != nil }
 
     /// Whether this node is one of two voters and may decide a view without the other.
@@ -62,8 +62,9 @@ extension ViewAgreement {
         return peers.hasProvablyExited(other, in: view)
     }
 
-    /// Returns whether `votes` are enough for the kind of view, normal or forced, that `attempt` is to decide.
-    func isQuorum(_ votes: [StoreHolder], of attempt: Attempt) -> Bool {
+    /// Returns whether `votes` are enough to decide the view of `attempt`. A majority always is. Fewer votes are enough
+    /// only for a two-voter tiebreak, or for a forced view whose missing voters have provably exited.
+    func isQuorum(_ votes: [StoreHolder], for attempt: Attempt) -> Bool {
         guard let view = record.view else { return false }
         if isMajority(votes) { return true }
         guard attempt.isForced else { return votes == [myself.voter] && mayDecideAlone }
@@ -73,15 +74,15 @@ extension ViewAgreement {
         return view.voters.allSatisfy { votes.contains($0) || peers.hasProvablyExited($0, in: view) }
     }
 
-    /// Whether this node may start a ballot. An accepted view can always be proposed again. A desired view must wait
-    /// until this process is confirmed and its cold start has ended.
+    /// Whether this node may start a ballot. A view that it has already accepted can always be proposed. A new view can
+    /// be proposed only after this process has confirmed its view and any cold start wait has ended.
     var mayPropose: Bool { record.accepted != nil || desired != nil && confirmation.isRunning }
 
     // MARK: Registry claims
 
-    /// Schedules claim requests while there is a view to decide and the other voter is unavailable, and cancels them
-    /// otherwise.
-    mutating func updateTieBreakClaimTimer(at now: Instant) {
+    /// Schedules requests to claim the next view number in the registry, while there is a view to decide and the other
+    /// of two voters is unavailable. Otherwise cancels those requests.
+    mutating func scheduleOrCancelTieBreakClaim(at now: Instant) {
         guard let view = record.view, view.tieMarker != nil, claimed != view.number &+ 1, mayPropose, isEstablished,
             let other = otherVoter, !peers.isPresumedAlive(other)
         else {
@@ -97,7 +98,7 @@ extension ViewAgreement {
         effects.append(.claim(number: view.number &+ 1, marker: marker))
     }
 
-    mutating func handleClaimGranted(for number: UInt64, at now: Instant) {
+    mutating func recordGrantedTieBreakClaim(viewNumber number: UInt64, at now: Instant) {
         guard let view = record.view, number == view.number &+ 1, view.tieMarker != nil, isEstablished else { return }
         claimed = number
         if mayDecideAlone { restartBallot(at: now) }

@@ -34,7 +34,7 @@ public struct ViewAgreement: Sendable {
         /// Bootstraps a cluster that contains only this node. Ignored if the node already has a view.
         case found(ClusterID, ClusterSettings)
         case received(ViewMessage)
-        /// The record with this ticket, or a later record, is on disk.
+        /// The write of the voter record with this ticket, or a later write, has reached the disk.
         case persisted(ticket: UInt64)
         /// A node of the same cluster reported the number of its view.
         case viewNumberSeen(viewNumber: UInt64, from: NodeName, address: Address)
@@ -50,7 +50,7 @@ public struct ViewAgreement: Sendable {
         /// An operator declared that the missing voters will not return, so this view takes effect without a vote. The
         /// view must come from `ViewPlanner.recoveryView`.
         case force(View)
-        /// `nextDeadline` has passed. An early tick is harmless.
+        /// The time in `nextDeadline` has passed. Sending this event early is harmless.
         case tick
     }
 
@@ -60,12 +60,13 @@ public struct ViewAgreement: Sendable {
         case send(ViewMessage, to: NodeName, address: Address)
         /// The view is decided and stored on this node's disk. View numbers increase, but may skip values.
         case install(View)
-        /// `isConfirmed` has become true.
+        /// This process has confirmed that its view is current, so `isConfirmed` is now true.
         case confirmed
-        /// The cold start wait is over, so voters that are still missing may be removed.
+        /// The wait for all voters after a full cluster restart is over, so voters that are still missing may be
+        /// removed.
         case coldStartEnded
-        /// Requests a claim of this view number in the registry (`TieBreaker.Event.claim`). Repeated for as long as a
-        /// claim would help.
+        /// Requests that this view number be claimed in the registry to break a tie between two voters
+        /// (`TieBreaker.Event.claim`). The effect repeats until the claim is granted or no longer needed.
         case claim(number: UInt64, marker: UInt64)
         /// A peer's message was invalid and was ignored. The caller should log the reason.
         case rejected(Rejection, from: NodeName)
@@ -104,15 +105,15 @@ public struct ViewAgreement: Sendable {
     }
 
     public struct Settings: Hashable, Sendable {
-        /// How much later each voter starts a ballot than the voter ranked before it. This default and the next four
-        /// suit a data center, and `VotingPace` scales the delays for slower networks.
+        /// The delay between the ballots of consecutive voters, ordered by name. The default suits a data center, as do
+        /// the default timeouts and backoff, and `VotingPace` scales the delays for slower networks.
         public var rankDelay: Duration
         /// How long a voter waits for another node's ballot to be decided after voting in that ballot.
         public var decisionTimeout: Duration
         /// How long a proposer waits for a majority in each phase.
         public var phaseTimeout: Duration
-        /// The base delay after a failed ballot, doubled with each failure up to `maximumBackoff`. The actual delay is
-        /// a random value between half of that delay and all of it.
+        /// The base delay after a failed ballot, which doubles with each failure up to `maximumBackoff`. Jitter reduces
+        /// each delay to a random value between 50% and 100%.
         public var backoff: Duration
         public var maximumBackoff: Duration
         /// The interval at which a restarted node repeats its request for the current view.
@@ -127,7 +128,8 @@ public struct ViewAgreement: Sendable {
         /// Whether a node without a view installs the first view that it receives, even if that view does not list the
         /// node.
         public var joinsFirstView: Bool
-        /// Whether local exit proofs allow this node to continue without a majority.
+        /// Whether this node may continue without a majority when its own machine confirms that the missing voters have
+        /// exited.
         public var allowsLocalProof: Bool
 
         public init(
@@ -156,16 +158,17 @@ public struct ViewAgreement: Sendable {
     let settings: Settings
     /// The current voter record, which may not be on disk yet.
     public internal(set) var record: VoterRecord
-    /// The newest view that is both decided and on disk.
+    /// The newest view that is both decided and on disk. Nil if the node has not joined a cluster.
     public internal(set) var installed: View?
     /// Whether this process has confirmed that its view is current, and so may run tasks. See "Restart" in the type's
     /// documentation.
     public var isConfirmed: Bool { confirmation.isConfirmed }
-    /// The time until which this node's proposals wait after a cold start. Nil if no cold start is in progress.
+    /// The time until which this node's proposals wait for all voters after a full cluster restart (a cold start). Nil
+    /// if no cold start is in progress.
     public var coldStartUntil: Instant? { confirmation.coldStartUntil }
 
-    /// The number of a view that was forced without this process's majority, or 0 if there is none. The majority may
-    /// decide views that jump while its own view number is lower.
+    /// The number of a view that other nodes forced without this process's majority, or 0 if there is none. While the
+    /// current view number is lower, the majority may skip ahead to a higher number to override that view.
     public var numberToOutbid: UInt64 = 0
 
     var random: SeededGenerator
@@ -184,16 +187,19 @@ public struct ViewAgreement: Sendable {
     var confirmation = RestartConfirmation()
     var lastFetch: (number: UInt64, at: Instant)?
 
-    /// The view number that the registry has granted to this process.
+    /// The view number that this process has claimed in the registry to break a two-voter tie. Nil if it holds no
+    /// claim.
     var claimed: UInt64?
-    /// The time of the next claim request. Nil if a claim would not help.
+    /// When the next view number is next claimed in the registry to break a two-voter tie. Nil if no claim is needed.
     var claimAt: Instant?
 
+    /// Creates the state machine from a node's stored voter record.
+    ///
     /// - Parameters:
     ///   - myself: This process. Its generation must already be in `record` and on disk.
-    ///   - record: The record from the data directory. May be empty only for a new directory. The record is written
-    ///     again before anything depends on it, so it may also come from a state machine that this one replaces in the
-    ///     same process.
+    ///   - record: The record from the data directory, which may be empty only for a new directory. It may also come
+    ///     from a state machine that this one replaces in the same process, because the record is written again before
+    ///     anything depends on it.
     ///   - installed: The view that the replaced state machine had installed, which may be older than the record's
     ///     view. If nil, the record's view is used.
     public init(
@@ -206,7 +212,7 @@ public struct ViewAgreement: Sendable {
         random = SeededGenerator(seed: seed)
         self.installed = installed ?? record.view
         guard let view = record.view else { return }
-        confirmation.scheduleRequest(at: .zero)
+        confirmation.scheduleConfirmationRequest(at: .zero)
         if view.number > self.installed?.number ?? 0 { writes.deferUntilDurable(.install(view)) }
     }
 
@@ -221,23 +227,24 @@ public struct ViewAgreement: Sendable {
         case .received(let message): receive(message, at: now, into: &effects)
         case .persisted(let ticket): writes.markDurable(upTo: ticket)
         case .viewNumberSeen(let number, let name, let address):
-            fetchViewIfNewer(number, from: name, address, at: now, into: &effects)
+            fetchViewIfNewer(number: number, from: name, address: address, at: now, into: &effects)
         case .peers(let all): updatePeers(all, at: now, into: &effects)
         case .desired(let view): setDesiredView(view, at: now)
-        case .claimGranted(let number): handleClaimGranted(for: number, at: now)
+        case .claimGranted(let number): recordGrantedTieBreakClaim(viewNumber: number, at: now)
         case .force(let view): forceView(view, at: now, into: &effects)
         case .tick: break
         }
-        updateTieBreakClaimTimer(at: now)
+        scheduleOrCancelTieBreakClaim(at: now)
         runActionsWhoseRecordIsDurable(at: now, into: &effects)
         performDueActions(at: now, into: &effects)
         runActionsWhoseRecordIsDurable(at: now, into: &effects)
-        if let ticket = writes.beginWriteIfDirty() { effects.append(.persist(record, ticket: ticket)) }
-        if InvariantChecks.isEnabled { checkInvariants() }
+        if let ticket = writes.nextWriteTicketIfDirty() { effects.append(.persist(record, ticket: ticket)) }
+        if InvariantChecks.isEnabled { assertInvariants() }
     }
 
-    /// Checks that the ballot, the confirmations and the claim all refer to the successor of `record.view`.
-    private func checkInvariants() {
+    /// Asserts that the current ballot, the restart confirmations and the tiebreak claim are consistent with
+    /// `record.view`.
+    private func assertInvariants() {
         let voters = record.view?.voters ?? []
         func areDistinctVoters(_ votes: [StoreHolder]) -> Bool {
             Set(votes).count == votes.count && votes.allSatisfy(voters.contains)
@@ -272,26 +279,28 @@ public struct ViewAgreement: Sendable {
         case .decided(let view): handleDecidedView(view, from: message.sender.id.name, at: now, into: &effects)
         case .wantView: replyToViewRequest(message, into: &effects)
         case .current(let requester, let isRunning):
-            handleConfirmation(message, requester: requester, isRunning: isRunning, at: now, into: &effects)
+            handleRestartConfirmation(
+                message, requester: requester, isSenderRunning: isRunning, at: now, into: &effects)
         case .prepare, .promise, .propose, .accepted, .reject: handlePaxosMessage(message, at: now, into: &effects)
         }
     }
 
-    /// Handles a Paxos message. Only messages between voters that are about the successor of this node's view take part
-    /// in the vote.
+    /// Handles a Paxos message. The message counts toward the vote only if it is about the next view, and both its
+    /// sender and this node are voters.
     private mutating func handlePaxosMessage(_ message: ViewMessage, at now: Instant, into effects: inout [Effect]) {
         guard let view = record.view, message.number == view.number &+ 1 else {
-            handleMessageForOtherView(message, at: now, into: &effects)
+            handlePaxosMessageForOtherView(message, at: now, into: &effects)
             return
         }
         guard isVoter, view.voters.contains(message.sender.voter) else { return }
         recordVoteLatency(message, of: view, at: now)
         switch message.body {
-        case .prepare(let ballot): handlePrepare(ballot, message.sender, at: now, into: &effects)
-        case .propose(let ballot, let view): handleProposal(view, in: ballot, message.sender, at: now, into: &effects)
+        case .prepare(let ballot): handlePrepare(ballot, from: message.sender, at: now, into: &effects)
+        case .propose(let ballot, let view):
+            handleProposal(view, in: ballot, from: message.sender, at: now, into: &effects)
         case .promise(let ballot, let accepted):
-            countPromise(ballot, accepted, of: message.sender.voter, at: now, into: &effects)
-        case .accepted(let ballot): countAcceptance(ballot, of: message.sender.voter, at: now, into: &effects)
+            countPromise(for: ballot, acceptedView: accepted, from: message.sender.voter, at: now, into: &effects)
+        case .accepted(let ballot): countAcceptance(of: ballot, from: message.sender.voter, at: now, into: &effects)
         case .reject(let ballot, let promised): handleBallotRejected(ballot, inFavorOf: promised, at: now)
         case .decided, .wantView, .current: break
         }
@@ -304,19 +313,20 @@ public struct ViewAgreement: Sendable {
         case .accepted(let voted): (ballot, isProposal) = (voted, true)
         case .reject, .prepare, .propose, .decided, .wantView, .current: return
         }
-        pace.recordResponse(
-            ballot, isProposal: isProposal, by: message.sender.voter, majority: view.majority,
+        pace.recordVote(
+            ballot, isProposal: isProposal, by: message.sender.voter, majoritySize: view.majority,
             baseTimeout: settings.phaseTimeout, at: now)
     }
 
-    private mutating func handleMessageForOtherView(
+    private mutating func handlePaxosMessageForOtherView(
         _ message: ViewMessage, at now: Instant, into effects: inout [Effect]
     ) {
         let known = record.view?.number ?? 0
         if message.number > known {
             // A node that votes on view n + 1 must have view n.
             let sender = message.sender
-            fetchViewIfNewer(message.number &- 1, from: sender.id.name, sender.address, at: now, into: &effects)
+            fetchViewIfNewer(
+                number: message.number &- 1, from: sender.id.name, address: sender.address, at: now, into: &effects)
             return
         }
         switch message.body {
@@ -330,7 +340,7 @@ public struct ViewAgreement: Sendable {
 // MARK: - Helpers shared by all roles
 
 extension ViewAgreement {
-    /// The configured delay, scaled to the measured voting latency. The next two timeouts are scaled in the same way.
+    /// The delay between the ballots of consecutive voters, scaled to the measured voting latency.
     var rankDelay: Duration { settings.rankDelay * pace.factor }
     var decisionTimeout: Duration { settings.decisionTimeout * pace.factor }
     var phaseTimeout: Duration { settings.phaseTimeout * pace.factor }
@@ -344,7 +354,7 @@ extension ViewAgreement {
         return votes.count >= view.majority
     }
 
-    func makeMessage(_ body: ViewMessage.Body, about number: UInt64) -> ViewMessage {
+    func makeMessage(_ body: ViewMessage.Body, viewNumber number: UInt64) -> ViewMessage {
         let sender = ViewMessage.Sender(id: myself.id, disk: myself.profile.disk, address: myself.profile.peer)
         return ViewMessage(cluster: record.view?.cluster, sender: sender, number: number, body: body)
     }
@@ -354,7 +364,7 @@ extension ViewAgreement {
     }
 
     private mutating func runActionsWhoseRecordIsDurable(at now: Instant, into effects: inout [Effect]) {
-        while let action = writes.takeDurableAction() {
+        while let action = writes.takeActionWhoseRecordIsDurable() {
             switch action {
             case .send(let message, let name, let address): effects.append(.send(message, to: name, address: address))
             case .count(let message): handlePaxosMessage(message, at: now, into: &effects)

@@ -28,20 +28,22 @@ public struct ViewMessage: Hashable, Sendable {
         case accepted(Ballot)
         /// The voter rejects the ballot, because it has promised the higher ballot `promised`.
         case reject(Ballot, promised: Ballot)
-        /// Announces the decided view for `number`.
+        /// Announces a view that has been decided.
         case decided(View)
-        /// The sender has view `number`, and requests a later view or a confirmation that none exists.
+        /// Requests a view later than the sender's view (`ViewMessage.number`), or a confirmation that no later view
+        /// exists.
         case wantView
-        /// Responds to the `wantView` of generation `requester`: the sender has view `number`, and knows no view later
-        /// than the requester's. `isRunning` is false while the sender is unconfirmed or waiting after a cold start.
+        /// Responds to `wantView` by confirming that the sender knows no view later than the requester's. `requester`
+        /// is the generation of the requesting process. `isRunning` is false while the sender has not confirmed its own
+        /// view, or is waiting for voters after a full cluster restart.
         case current(requester: Generation, isRunning: Bool)
     }
 
     /// The sender's cluster. Nil if the sender has not joined a cluster yet.
     public var cluster: ClusterID?
     public var sender: Sender
-    /// The number of the view being decided, or of the view that the sender has (0 if none). A forced view's own number
-    /// is higher than the number that it is decided in place of.
+    /// The number of the view being decided, or of the view that the sender has (0 if none). In a ballot for a forced
+    /// view, this is still the next consecutive number, although the forced view's own number is higher.
     public var number: UInt64
     public var body: Body
 

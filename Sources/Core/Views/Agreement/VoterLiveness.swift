@@ -5,16 +5,16 @@ struct VoterLiveness: Sendable {
     private var peers: [NodeName: ViewAgreement.Peer] = [:]  // Bound: one entry per member that gossip knows.
     /// The newest generation seen of each voter.
     private var newestSeen: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
-    /// The newest generation of each voter that has a local exit proof.
+    /// For each voter, the newest generation whose exit this node's own machine has confirmed.
     private var newestExited: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
 
     /// The peer according to gossip, or nil if gossip does not know the name.
     subscript(name: NodeName) -> ViewAgreement.Peer? { peers[name] }
 
-    /// Replaces the peers, and records the generations and exit proofs of the `voters` among them.
-    mutating func updatePeers(_ all: [ViewAgreement.Peer], voters: [StoreHolder]) {
-        peers = Dictionary(all.map { ($0.name, $0) }, uniquingKeysWith: { $1 })
-        for peer in all where voters.contains(peer.voter) {
+    /// Replaces the known peers, and records the generation and any confirmed exit of each peer that is in `voters`.
+    mutating func updatePeers(_ knownPeers: [ViewAgreement.Peer], voters: [StoreHolder]) {
+        peers = Dictionary(knownPeers.map { ($0.name, $0) }, uniquingKeysWith: { $1 })
+        for peer in knownPeers where voters.contains(peer.voter) {
             recordGeneration(peer.id.generation, of: peer.voter)
             guard peer.hasLocalExitProof else { continue }
             newestExited[peer.voter] = max(newestExited[peer.voter] ?? peer.id.generation, peer.id.generation)
@@ -31,8 +31,8 @@ struct VoterLiveness: Sendable {
         newestExited = newestExited.filter { voters.contains($0.key) }
     }
 
-    /// Returns whether the voter's newest known process, which is at least the one that `view` lists, has provably
-    /// exited.
+    /// Returns whether the voter's newest known process has provably exited. An exit of a process older than the
+    /// generation that `view` lists does not count.
     func hasProvablyExited(_ voter: StoreHolder, in view: View) -> Bool {
         guard let exited = newestExited[voter], let listed = view.member(voter.name)?.id.generation else {
             return false

@@ -6,7 +6,7 @@ import ApusPrimitives
 struct VoterRecordWrites: Sendable {
     enum Action {
         case send(ViewMessage, to: NodeName, address: Address)
-        /// Counts this node's vote in its own ballot.
+        /// Counts this node's own vote in the ballot that this node is running.
         case count(ViewMessage)
         case install(View)
     }
@@ -17,7 +17,8 @@ struct VoterRecordWrites: Sendable {
 
     private var lastTicket: UInt64 = 0
     private var durableTicket: UInt64 = 0
-    /// Whether the record has changed since the last write began. A new state machine always writes its record.
+    /// Whether the record has changed since the last write began. Initially true, so that a new state machine always
+    /// writes its record.
     private var isDirty = true
     /// The waiting actions, sorted by ticket.
     private var deferred: [(ticket: UInt64, action: Action)] = []
@@ -25,7 +26,7 @@ struct VoterRecordWrites: Sendable {
     mutating func markDirty() { isDirty = true }
 
     /// Returns the ticket for a new write, or nil if the record has not changed.
-    mutating func beginWriteIfDirty() -> UInt64? {
+    mutating func nextWriteTicketIfDirty() -> UInt64? {
         guard isDirty else { return nil }
         isDirty = false
         lastTicket += 1
@@ -42,13 +43,14 @@ struct VoterRecordWrites: Sendable {
         deferred.append((ticket, action))
     }
 
-    /// Removes and returns the oldest action if its record is on disk.
-    mutating func takeDurableAction() -> Action? {
+    /// Removes and returns the oldest deferred action if the record that it waits for is on disk. Otherwise returns
+    /// nil.
+    mutating func takeActionWhoseRecordIsDurable() -> Action? {
         guard let first = deferred.first, first.ticket <= durableTicket else { return nil }
         return deferred.removeFirst().action
     }
 
-    /// Drops the waiting votes, and keeps the views that wait to be installed.
+    /// Drops the deferred vote messages, but keeps the deferred view installations.
     mutating func dropDeferredVotes() {
         deferred.removeAll { if case .install = $0.action { false } else { true } }
     }

@@ -15,16 +15,16 @@ struct VotingPace: Sendable {
 
     /// The timeout of a phase, as a multiple of the duration of the last measured phase.
     private static let safetyFactor = 3
-    /// The highest factor, which gives a 10 s phase timeout. A longer delay indicates a paused node rather than a slow
-    /// network.
+    /// The highest factor by which timeouts are scaled, which gives a 10 s phase timeout. A longer delay indicates a
+    /// paused node rather than a slow network.
     private static let maximumFactor = 40
     private static let maximumRequests = 8
 
     /// The factor by which all timeouts are multiplied.
     private(set) var factor = 1
-    private var requests: [Request] = []  // Bound: `maximumRequests`.
+    private var requests: [Request] = []  // Bound: at most `maximumRequests` entries.
 
-    mutating func recordRequest(_ ballot: Ballot, isProposal: Bool, at now: Instant) {
+    mutating func recordVoteRequest(_ ballot: Ballot, isProposal: Bool, at now: Instant) {
         if requests.count == Self.maximumRequests { requests.removeFirst() }
         requests.append(Request(ballot: ballot, isProposal: isProposal, at: now))
     }
@@ -32,17 +32,19 @@ struct VotingPace: Sendable {
     /// Records a vote, and updates `factor` once a majority has responded to the request.
     ///
     /// - Parameters:
-    ///   - voter: The responding voter. This node's own vote counts too, because it waits for the disk.
+    ///   - voter: The responding voter. This node's own vote is included, because that vote must also wait for a disk
+    ///     write.
     ///   - baseTimeout: The unscaled phase timeout.
-    mutating func recordResponse(
-        _ ballot: Ballot, isProposal: Bool, by voter: StoreHolder, majority: Int, baseTimeout: Duration, at now: Instant
+    mutating func recordVote(
+        _ ballot: Ballot, isProposal: Bool, by voter: StoreHolder, majoritySize: Int, baseTimeout: Duration,
+        at now: Instant
     ) {
         guard
             let index = requests.firstIndex(where: { $0.ballot == ballot && $0.isProposal == isProposal }),
             !requests[index].responders.contains(voter)
         else { return }
         requests[index].responders.append(voter)
-        guard requests[index].responders.count >= majority else { return }
+        guard requests[index].responders.count >= majoritySize else { return }
         let elapsed = now - requests.remove(at: index).at
         let unit = max(baseTimeout.nanoseconds, 1)
         let scaled = elapsed.nanoseconds.multipliedReportingOverflow(by: Int64(Self.safetyFactor))

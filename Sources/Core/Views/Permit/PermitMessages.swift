@@ -3,8 +3,8 @@ public import ApusPrimitives
 /// A member's request to a voter for the permit that a node needs to start tasks (rule R3).
 public struct PermitRequest: Hashable, Sendable {
     public var requester: NodeID
-    /// The number of the view that the requester has installed. The requester no longer starts tasks that this view or
-    /// an earlier view took from it.
+    /// The number of the view that the requester has installed. By naming a view, the requester confirms that it has
+    /// stopped starting tasks that this or an earlier view reassigned to other nodes.
     public var view: UInt64
     /// The request's sequence number, by which the requester looks up the send time.
     public var number: UInt64
@@ -18,9 +18,11 @@ public struct PermitRequest: Hashable, Sendable {
 
 /// A voter's decision on a permit request.
 public enum PermitVerdict: Hashable, Sendable {
-    /// The voter has accepted no view that deposes the requester.
+    /// The permit is granted, because the voter has accepted no view that removes the requester or reassigns its
+    /// ledgers.
     case granted
-    /// The voter may have voted to depose the requester, or does not know the requester.
+    /// The permit is denied, because the voter does not know the requester, or may have voted to remove it or reassign
+    /// its ledgers.
     case withheld
     /// The requester's view is outdated. The requester must fetch view `newest` and try again.
     case outdated(newest: UInt64)
@@ -29,11 +31,12 @@ public enum PermitVerdict: Hashable, Sendable {
 /// A voter's response to the permit request with the same `number`.
 public struct PermitReply: Hashable, Sendable {
     public var number: UInt64
-    /// The voter's disk ID. A voter whose disk was wiped does not count.
+    /// The ID of the voter's disk. The reply is ignored if the view lists another disk for that voter, such as after
+    /// the disk was wiped.
     public var disk: StoreID
     public var verdict: PermitVerdict
-    /// Whether the voter allows a new member to take over an existing ledger as its founder (`View.successions`).
-    /// Voters that run Apus 1.1 do not.
+    /// Whether the voter's release lets a new member take over an existing ledger instead of getting a new one
+    /// (`View.successions`). False for Apus 1.1.
     public var supportsSuccession: Bool
     /// The voter's wall-clock time. Nil if the voter does not report it.
     public var time: Timestamp?
@@ -47,11 +50,13 @@ public struct PermitReply: Hashable, Sendable {
 }
 
 extension Limits {
-    /// How long a permit stays valid after its request was sent (rule R3). Comments call this duration F.
+    /// How long a permit to start tasks stays valid after its request was sent (rule R3). Other comments call this
+    /// duration F.
     public static let permitLifetime = Duration.seconds(2)
     /// The interval at which a member requests a new permit.
     public static let permitRenewalInterval = permitLifetime / 4
-    /// The longest gap between two event loop turns. A longer gap is a pause, which revokes the permit (rule R4).
+    /// The longest allowed gap between two event loop turns. A longer gap means that the process was paused, which
+    /// revokes its permit to start tasks (rule R4).
     public static let permitPauseThreshold = permitLifetime / 2
     /// The wait until another node's permit has certainly expired: the permit lifetime plus 2% for clock drift.
     public static let fencingDelay = permitLifetime * 102 / 100

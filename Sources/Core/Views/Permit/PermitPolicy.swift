@@ -28,21 +28,22 @@ import ApusPrimitives
 /// the same argument, a grant for a request that named a view before n is equally valid. The condition on changed
 /// voters is necessary, because the old voters may never learn of the view in which new voters depose A.
 public enum PermitPolicy {
-    public static func verdict(on request: PermitRequest, by record: VoterRecord) -> PermitVerdict {
+    public static func verdict(on request: PermitRequest, given record: VoterRecord) -> PermitVerdict {
         guard let view = record.view, request.view <= view.number else { return .granted }
         guard request.view == view.number else { return .outdated(newest: view.number) }
         guard view.member(request.requester) != nil else { return .withheld }
         guard let accepted = record.accepted?.view else { return .granted }
-        return accepted.voters != view.voters || accepted.revokesStartRights(of: request.requester, after: view)
+        return accepted.voters != view.voters
+            || accepted.revokesRightToStartTasks(of: request.requester, comparedTo: view)
             ? .withheld : .granted
     }
 }
 
 extension View {
-    /// Returns whether this view stops `process` from starting tasks that it could start in `previous`.
-    func revokesStartRights(of process: NodeID, after previous: View) -> Bool {
-        guard let member = previous.member(process), self.member(process) != nil else { return true }
-        return previous.ledgers.contains { ledger in
+    /// Returns whether this view stops `process` from starting tasks that it could start in `previousView`.
+    func revokesRightToStartTasks(of process: NodeID, comparedTo previousView: View) -> Bool {
+        guard let member = previousView.member(process), self.member(process) != nil else { return true }
+        return previousView.ledgers.contains { ledger in
             guard ledger.primary == member.replica else { return false }
             // A deleted ledger was drained or lost, so no node starts its tasks.
             guard let next = self.ledger(ledger.id) else { return false }

@@ -4,8 +4,8 @@ public import ApusPrimitives
 /// (rule R3), and a pause of the process revokes it (rule R4).
 ///
 /// The node sends a newly numbered request to all voters of its view every `Limits.permitRenewalInterval`. A grant
-/// counts from when its request was *sent*, because the voter may have granted it immediately and deposed this node
-/// just afterwards.
+/// counts from when its request was *sent*, because the voter may have granted it immediately and voted to replace this
+/// node just afterwards.
 ///
 /// | State | Ends when |
 /// | --- | --- |
@@ -15,12 +15,12 @@ public import ApusPrimitives
 ///
 /// - `install` keeps the grants of voters that remain voters with the same disk. `PermitPolicy` explains why this is
 ///   safe.
-/// - `handlePause` invalidates all earlier requests, including those whose responses are in flight, so a majority must
-///   grant a later request.
+/// - `revokeAfterProcessPause` invalidates all earlier requests, including those whose responses are in flight, so a
+///   majority must grant a later request.
 /// - The node's own grant counts like any other. A sole voter needs no peer, and a two-voter cluster needs both voters.
 ///
 /// Instants come from a clock that keeps running while the machine sleeps (CLOCK_BOOTTIME). If that clock stops anyway,
-/// the rule relies on `handlePause`.
+/// safety relies on `revokeAfterProcessPause`.
 public struct StartPermit: Sendable {
     private struct Grant: Sendable {
         var voter: StoreHolder
@@ -37,17 +37,17 @@ public struct StartPermit: Sendable {
 
     public init() {}
 
-    /// Updates the voters and this node's membership from a new view. The caller must already have given up everything
-    /// that the view takes from this node.
-    public mutating func install(_ view: View, as me: NodeID) {
-        isMember = view.member(me) != nil
+    /// Updates the voters and this node's membership from a new view. The caller must already have given up the ledgers
+    /// and leases that the view reassigns to other nodes.
+    public mutating func install(_ view: View, as localNode: NodeID) {
+        isMember = view.member(localNode) != nil
         voters = view.voters
         grants.removeAll { !view.voters.contains($0.voter) }
         if !isMember { revoke() }
     }
 
     /// Records that a permit request is sent now, and returns the request's number.
-    public mutating func registerRequest(at now: Instant) -> UInt64 {
+    public mutating func issueRequestNumber(at now: Instant) -> UInt64 {
         requests.removeAll { now - $0.at >= Limits.permitLifetime }
         if requests.count >= Limits.permitRequests { requests.removeFirst() }
         lastNumber += 1
@@ -57,7 +57,7 @@ public struct StartPermit: Sendable {
 
     /// Records that a voter granted request `number`. Ignores the grant if the sender is not a voter, or the request
     /// has expired or was revoked.
-    public mutating func recordGrant(_ number: UInt64, by voter: StoreHolder) {
+    public mutating func recordGrant(forRequest number: UInt64, by voter: StoreHolder) {
         guard isMember, voters.contains(voter), let request = requests.first(where: { $0.number == number }) else {
             return
         }
@@ -69,8 +69,8 @@ public struct StartPermit: Sendable {
     }
 
     /// Revokes the permit after the event loop stalled for longer than `Limits.permitPauseThreshold`, because the
-    /// cluster may have deposed this node meanwhile.
-    public mutating func handlePause() { revoke() }
+    /// cluster may have replaced this node in the meantime.
+    public mutating func revokeAfterProcessPause() { revoke() }
 
     /// Discards all grants and pending requests, such as when the process continues under a new generation.
     public mutating func revoke() {
@@ -81,10 +81,11 @@ public struct StartPermit: Sendable {
     /// The number of voters that form a majority.
     private var majority: Int { voters.count / 2 + 1 }
 
-    /// The time from which no task may start. Nil if no majority has granted a request.
+    /// When the permit expires, after which no task may start. Nil if this node is not a member, or no majority has
+    /// granted a request.
     public var expiresAt: Instant? {
         guard isMember, grants.count >= majority else { return nil }
-        // The permit lasts as long as the oldest grant within the newest majority.
+        // Take the newest grants that form a majority. The permit expires with the oldest of those grants.
         return grants.map(\.sentAt).sorted(by: >)[majority - 1] + Limits.permitLifetime
     }
 

@@ -44,12 +44,14 @@ public struct FencingDelays: Sendable {
     private var waits: [LedgerID: [Wait]] = [:]  // Bound: one entry per ledger of the view.
     /// The delays for the leases of recently removed members.
     private var departed: [Wait] = []
-    /// The end of the delay for lease holders that left before this process started, or in views that this node
-    /// skipped.
+    /// The time until which tasks must not start if they were leased to an unknown holder: a node that left before this
+    /// process started, or during views that this node skipped.
     private var unknownHoldersUntil = Instant.zero
 
+    /// Creates the delays for a process that has just started.
+    ///
     /// - Parameters:
-    ///   - view: The view that was on disk when this process started, and was therefore decided earlier.
+    ///   - view: The view that was on disk when this process started, or nil if there was none.
     ///   - start: The time at which this process started.
     public init(known view: View?, at start: Instant) {
         if let view { applyInitialDelays(with: view, until: start + Limits.fencingDelay) }
@@ -65,19 +67,19 @@ public struct FencingDelays: Sendable {
 
     /// Updates the delays for a view that this node installs.
     ///
-    /// - Parameter isStopped: Returns whether a process has certainly stopped starting tasks, in addition to those in
-    ///   `View.exits`.
-    public mutating func install(_ next: View, at now: Instant, isStopped: (NodeID) -> Bool) {
+    /// - Parameter hasStoppedStartingTasks: Returns whether a process has certainly stopped starting tasks. The
+    ///   processes in `View.exits` count as stopped in any case.
+    public mutating func install(_ nextView: View, at now: Instant, hasStoppedStartingTasks: (NodeID) -> Bool) {
         let until = now + Limits.fencingDelay
-        guard let previous = view else { return applyInitialDelays(with: next, until: until) }
-        guard next.number > previous.number else { return }
-        view = next
-        if next.number > previous.number &+ 1 { unknownHoldersUntil = until }
+        guard let previous = view else { return applyInitialDelays(with: nextView, until: until) }
+        guard nextView.number > previous.number else { return }
+        view = nextView
+        if nextView.number > previous.number &+ 1 { unknownHoldersUntil = until }
 
         let before = Self.membersByName(in: previous)
-        let after = Self.membersByName(in: next)
-        func delayEnd(for member: Member) -> Instant {
-            if next.exits.contains(member.id) || isStopped(member.id) { return now }
+        let after = Self.membersByName(in: nextView)
+        func fencingDelayEnd(for member: Member) -> Instant {
+            if nextView.exits.contains(member.id) || hasStoppedStartingTasks(member.id) { return now }
             guard let successor = after[member.id.name] else { return until }
             let isSucceeded = successor.id.generation > member.id.generation && successor.voter == member.voter
             return isSucceeded ? now : until
@@ -85,7 +87,7 @@ public struct FencingDelays: Sendable {
 
         departed.removeAll { $0.until <= now }
         for member in previous.members where after[member.id.name]?.id != member.id {
-            departed.append(Wait(process: member.id, until: delayEnd(for: member)))
+            departed.append(Wait(process: member.id, until: fencingDelayEnd(for: member)))
         }
         if departed.count > Limits.departed {
             unknownHoldersUntil = until
@@ -94,12 +96,12 @@ public struct FencingDelays: Sendable {
 
         let old = waits
         waits = [:]
-        for ledger in next.ledgers {
+        for ledger in nextView.ledgers {
             var ledgerWaits = old[ledger.id, default: []].filter { $0.until > now }
             let server = after[ledger.primary.name].flatMap { $0.replica == ledger.primary ? $0 : nil }
             if let was = previous.ledger(ledger.id) {
                 if let served = before[was.primary.name], served.replica == was.primary, server?.id != served.id {
-                    ledgerWaits.append(Wait(process: served.id, until: delayEnd(for: served)))
+                    ledgerWaits.append(Wait(process: served.id, until: fencingDelayEnd(for: served)))
                 }
                 let isUnseen = ledger.term > was.term.next || ledger.term > was.term && server == nil
                 if isUnseen { ledgerWaits.append(Wait(process: nil, until: until)) }
@@ -115,10 +117,10 @@ public struct FencingDelays: Sendable {
         Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
     }
 
-    /// Lifts the delays for a deposed process that is now known to have stopped starting tasks.
+    /// Lifts the delays caused by a replaced process that is now known to have stopped starting tasks.
     ///
     /// - Returns: Whether any delay was lifted.
-    public mutating func clearDelays(for process: NodeID, at now: Instant) -> Bool {
+    public mutating func clearDelaysIfAny(for process: NodeID, at now: Instant) -> Bool {
         var hasChanged = false
         for index in departed.indices where departed[index].process == process && departed[index].until > now {
             departed[index].until = now
@@ -135,23 +137,24 @@ public struct FencingDelays: Sendable {
 
     /// Returns the time before which this node must not start the ledger's tasks, which may be in the past. Returns nil
     /// if the ledger has no delay.
-    public func fencedUntil(_ ledger: LedgerID) -> Instant? { waits[ledger]?.map(\.until).max() }
+    public func fencingDelayEnd(of ledger: LedgerID) -> Instant? { waits[ledger]?.map(\.until).max() }
 
     /// Returns the time before which tasks leased to a removed process must not start. Returns nil if `holder` is a
     /// member.
-    public func fencedUntil(leaseOf holder: NodeID) -> Instant? {
+    public func fencingDelayEnd(forLeasesOf holder: NodeID) -> Instant? {
         guard view?.member(holder) == nil else { return nil }
         return departed.last { $0.process == holder }?.until ?? unknownHoldersUntil
     }
 
     /// Returns the time before which tasks leased to any removed generation of `name` must not start.
-    public func fencedUntil(leaseOfFormer name: NodeName) -> Instant {
+    public func fencingDelayEnd(forLeasesOfFormerMember name: NodeName) -> Instant {
         departed.lazy.filter { $0.process?.name == name }.map(\.until).reduce(unknownHoldersUntil, max)
     }
 }
 
 extension View {
-    /// Returns the process that is the ledger's primary, or nil if the primary is not a member with its listed store.
+    /// Returns the process that is the ledger's primary, or nil if the primary is not a member or no longer has the
+    /// store that holds the ledger.
     func primaryProcess(of ledger: LedgerAssignment) -> NodeID? {
         member(ledger.primary.name).flatMap { $0.replica == ledger.primary ? $0.id : nil }
     }

@@ -49,8 +49,8 @@ public struct DrainedLedger: Hashable, Sendable {
     }
 }
 
-/// A primary's report that it has handed over all keys of some shards to their target ledgers, and accepts no more keys
-/// for those shards in this view.
+/// A primary's report that it has handed over all keys of some shards to their new ledgers. The primary accepts no more
+/// keys for those shards in the named view.
 public struct ShippedShards: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
@@ -100,8 +100,9 @@ public struct ObservedNode: Hashable, Sendable {
     /// Whether this generation has certainly stopped: two members observed its exit (or one, if no other member
     /// remained), or the node announced that it left.
     public var isExitProven: Bool
-    /// Whether the observer's own machine confirmed the exit, or the node announced that it left. Only this evidence
-    /// lets a minority continue, because a firewall can fake an exit on another machine.
+    /// Whether the observer's own machine confirmed the node's exit, or the node announced that it left. Only such
+    /// evidence lets a minority continue, because a firewall can make a process on another machine appear to have
+    /// exited.
     public var hasLocalExitProof: Bool
     /// Whether the node currently responds to the observer. Gossip alone may be stale, because an observer that was
     /// paused reads old datagrams.
@@ -130,18 +131,18 @@ public struct Observations: Hashable, Sendable {
     /// The known nodes in any order. The planner uses the newest generation of each name.
     public var nodes: [ObservedNode]
     public var promotions: [LearnerPromotion]
-    /// Promotion requests whose learners have since failed, although they may appear alive. These force a new view even
-    /// without other changes, because the primary would otherwise wait for the learner forever.
+    /// The promotion requests whose learners have since failed, even if gossip reports those learners as alive. Each
+    /// forces a new view even without other changes, because the primary would otherwise wait for the learner forever.
     public var failedPromotions: [LearnerPromotion]
     public var unreachableBackups: [UnreachableBackup]
     public var drainedLedgers: [DrainedLedger]
     /// The requested settings changes.
     public var changes: [SettingsChange]
     public var shippedShards: [ShippedShards]
-    /// The log positions of the replicas that `ViewPlanner.replicasToQuery` returned.
+    /// The log positions of the replicas that `ViewPlanner.replicasToQueryBeforeFailover` returned.
     public var positions: [ReplicaPosition]
-    /// A marker from `TieBreaker` that a view with two voters can use. `isTieMarkerLost` is true if the current view's
-    /// marker is no longer valid.
+    /// The registry marker from `TieBreaker` that a new two-voter view can use to break ties. Nil if no marker is
+    /// available.
     public var tieMarker: UInt64?
     public var isTieMarkerLost: Bool
     public var successions = SuccessionSupport.unsupported

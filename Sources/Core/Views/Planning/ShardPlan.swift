@@ -14,6 +14,8 @@ struct ShardPlan {
     private(set) var shards: [LedgerID]
     private(set) var moves: [ShardMove] = []
 
+    /// Plans the shards of the view that follows `view`.
+    ///
     /// - Parameter next: The next view with its final members and ledgers. Its shards are ignored.
     init(after view: View, _ next: View, _ shipped: [ShippedShards]) {
         shards = view.shards

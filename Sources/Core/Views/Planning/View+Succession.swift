@@ -2,14 +2,14 @@ public import ApusPrimitives
 
 /// Reuses ledgers whose *founder*, the member for which a ledger was created, has left the cluster.
 ///
-/// Dead letters and delayed tasks can keep such a ledger alive for months. If every start of a node left one behind,
-/// there would be more ledgers than a view can list. If more than `Limits.spareLedgers` (64) exist, a new member
-/// therefore gets the oldest of them instead of a new ledger. This bounds their number as long as nodes start one at a
-/// time. No task changes its ledger:
+/// Dead letters and delayed tasks can keep such a ledger alive for months. If every node start left one such ledger
+/// behind, there would be more ledgers than a view can list. When more than `Limits.spareLedgers` (64) exist, a new
+/// member therefore takes over the oldest of them instead of getting a new ledger. This bounds their number as long as
+/// nodes start one at a time. No task moves to another ledger. The steps are:
 ///
 /// 1. A view lists the new member without a ledger.
-/// 2. The primary of the ledger that `successions` selects makes the member a learner, and has it listed as a
-///    secondary.
+/// 2. The primary of the ledger that `successions` selects makes the member a learner, and has it listed as a backup
+///    replica.
 /// 3. The next view makes the member the ledger's primary in a higher term, and names it as the founder.
 ///
 /// If the ledger or its primary disappears before step 3, the next view gives the member another ledger. Voters that
@@ -17,19 +17,20 @@ public import ApusPrimitives
 extension View {
     /// The new members that will take over existing ledgers once they have a replica, sorted by ledger.
     public var successions: [(ledger: LedgerID, successor: StoreHolder)] {
-        let successors = members.filter { !$0.isDraining && !hasOwnLedger($0.replica) }
+        let successors = members.filter { !$0.isDraining && !hasLedgerFoundedAndServed(by: $0.replica) }
         guard !successors.isEmpty else { return [] }
-        return zip(ledgers.filter(isAvailableForSuccession), successors).map { ($0.id, $1.replica) }
+        return zip(ledgers.filter(canBeHandedToNewMember), successors).map { ($0.id, $1.replica) }
     }
 
-    func hasOwnLedger(_ replica: StoreHolder) -> Bool {
+    func hasLedgerFoundedAndServed(by replica: StoreHolder) -> Bool {
         ledgers.contains { $0.founder == replica && $0.primary == replica }
     }
 
-    /// Returns whether the ledger has failed over from its founder to a primary that can pass it on to a new member.
+    /// Returns whether a new member can take over the ledger. The ledger must have failed over from its founder (the
+    /// member for which it was created) to a voter that is not draining.
     ///
     /// A ledger that failed over in a forced view is excluded, because its founder may return with unknown tasks.
-    func isAvailableForSuccession(_ ledger: LedgerAssignment) -> Bool {
+    func canBeHandedToNewMember(_ ledger: LedgerAssignment) -> Bool {
         guard ledger.primary != ledger.founder, ledger.term.rawValue < Limits.forcedJump,
             let primary = member(ledger.primary.name)
         else { return false }
@@ -38,16 +39,18 @@ extension View {
     }
 }
 
-/// Whether the voters allow a new member to take over an existing ledger as its founder.
+/// Whether all voters run a release that lets a new member take over an existing ledger instead of getting a new one.
 public enum SuccessionSupport: Hashable, Sendable {
-    /// All voters support succession.
+    /// All voters allow a new member to take over an existing ledger.
     case supported
-    /// Some voters have not reported yet, and the others support succession. New members wait.
+    /// Some voters have not reported their support yet, and all others have it. New members that would take over a
+    /// ledger wait until the support is known.
     case unknown
     case unsupported
 }
 
 extension Limits {
-    /// The number of ledgers with departed founders above which new members take over the oldest of them.
+    /// The number of ledgers whose original owners have left that the cluster tolerates. Beyond this number, new
+    /// members take over the oldest of those ledgers instead of getting new ones.
     public static let spareLedgers = 64
 }

@@ -22,23 +22,23 @@ public import ApusPrimitives
 /// `ForcedViews.swift`.
 public enum ViewPlanner {
     /// Returns the next view, or nil if no change is needed.
-    public static func nextView(after view: View, _ observed: Observations) -> View? {
-        planView(after: view, observed, forcing: nil)
+    public static func nextView(after view: View, given observed: Observations) -> View? {
+        planView(after: view, given: observed, forcedJump: nil)
     }
 
-    static func planView(after view: View, _ observed: Observations, forcing: ForcedJump?) -> View? {
+    static func planView(after view: View, given observed: Observations, forcedJump: ForcedJump?) -> View? {
         let situation = PlannedMembers(view, observed)
         var next = view
-        next.number = view.number &+ (forcing?.jump ?? 1)
+        next.number = view.number &+ (forcedJump?.jump ?? 1)
         next.members = situation.members
-        next.voters = VoterPlan.voters(after: view, situation)
+        next.voters = VoterPlan.nextVoters(after: view, among: situation)
         guard !next.voters.isEmpty else { return nil }
-        next.tieMarker = next.voters.count == 2 ? nextTieMarker(after: view, observed) : nil
+        next.tieMarker = next.voters.count == 2 ? nextTieBreakMarker(after: view, given: observed) : nil
         next.exits = view.members.map(\.id).filter { id in
             next.member(id) == nil && observed.nodes.contains { $0.id == id && $0.isExitProven }
         }.sorted()
 
-        var plan = LedgerPlan(view, situation, observed, forcing)
+        var plan = LedgerPlan(view, situation, observed, forcedJump)
         plan.planLedgers()
         next.ledgers = plan.ledgers
         next.nextLedger = plan.nextLedger
@@ -48,8 +48,8 @@ public enum ViewPlanner {
         next.shards = shards.shards
         next.moves = shards.moves
         let changes = observed.changes.filter { $0.view == view.number }
-        next.settings = next.settings.applying(changes, in: next.number)
-        guard forcing == nil, !plan.requiresNewView else { return next }
+        next.settings = next.settings.applying(changes, forViewNumber: next.number)
+        guard forcedJump == nil, !plan.requiresNewView else { return next }
 
         var unchanged = next
         unchanged.number = view.number
@@ -57,21 +57,22 @@ public enum ViewPlanner {
         return unchanged == view ? nil : next
     }
 
-    private static func nextTieMarker(after view: View, _ observed: Observations) -> UInt64? {
+    private static func nextTieBreakMarker(after view: View, given observed: Observations) -> UInt64? {
         if let marker = view.tieMarker, !observed.isTieMarkerLost { return marker }
         return observed.tieMarker
     }
 
-    /// Returns the replicas whose log positions should be queried before a failover: the candidates of every ledger
-    /// that has more than one. The results belong in `Observations.positions`, but a failover need not wait for them.
-    public static func replicasToQuery(
-        _ view: View, _ observed: Observations
+    /// Returns the replicas whose log positions should be queried before a failover: all candidates for primary, for
+    /// each ledger that has more than one candidate. The caller stores the results in `Observations.positions`, but a
+    /// failover need not wait for them.
+    public static func replicasToQueryBeforeFailover(
+        in view: View, given observed: Observations
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        replicasToQuery(view, observed, nil)
+        replicasToQueryBeforeFailover(in: view, given: observed, forcedJump: nil)
     }
 
-    static func replicasToQuery(
-        _ view: View, _ observed: Observations, _ forcing: ForcedJump?
+    static func replicasToQueryBeforeFailover(
+        in view: View, given observed: Observations, forcedJump forcing: ForcedJump?
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
         let plan = LedgerPlan(view, PlannedMembers(view, observed), observed, forcing)
         return view.ledgers.flatMap { ledger -> [(ledger: LedgerID, replica: StoreHolder)] in
@@ -119,8 +120,8 @@ struct PlannedMembers {
             }
         }
         let previous = Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
-        // Requires a direct link. A node known only through gossip may have left, and would get a ledger without a
-        // primary.
+        // A joining node needs a direct connection to the observer. A node known only through gossip may already have
+        // left, and its new ledger would then have no primary.
         let joining = nodes.values.filter { $0.condition == .alive && $0.isLinked && previous[$0.id.name] == nil }
             .sorted { $0.id < $1.id }.prefix(max(0, Limits.members - members.count))
         members += joining.map { Member(id: $0.id, profile: $0.profile, isDraining: $0.isDraining) }
@@ -132,10 +133,10 @@ struct PlannedMembers {
         memberOf = Dictionary(members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
     }
 
-    func member(_ name: NodeName) -> Member? { memberOf[name] }
+    func member(named name: NodeName) -> Member? { memberOf[name] }
 
-    /// Returns the member with this name in the current view.
-    func previousMember(_ name: NodeName) -> Member? { previousOf[name] }
+    /// Returns the member with this name in the current view, or nil if there is none.
+    func previousMember(named name: NodeName) -> Member? { previousOf[name] }
 
     func isDraining(_ name: NodeName) -> Bool { memberOf[name]?.isDraining ?? false }
 
@@ -143,15 +144,18 @@ struct PlannedMembers {
     func isAlive(_ name: NodeName) -> Bool { memberOf[name] != nil && nodes[name]?.condition == .alive }
 
     /// Returns whether the node is alive and responds directly to the observer.
-    func isAliveAndLinked(_ name: NodeName) -> Bool { isAlive(name) && nodes[name]?.isLinked == true }
+    func isAliveAndConnected(_ name: NodeName) -> Bool { isAlive(name) && nodes[name]?.isLinked == true }
 
     /// Returns whether the replica's node is alive and still has the same store.
     func isAlive(_ replica: StoreHolder) -> Bool { isAlive(replica.name) && memberOf[replica.name]?.replica == replica }
 
     /// Returns whether the replica's node is alive with another store, which means that the replica's data is
     /// permanently lost.
-    func isLost(_ replica: StoreHolder) -> Bool { isAlive(replica.name) && memberOf[replica.name]?.replica != replica }
+    func isPermanentlyLost(_ replica: StoreHolder) -> Bool {
+        isAlive(replica.name) && memberOf[replica.name]?.replica != replica
+    }
 
-    /// Returns whether the next view has no member with this replica's store. A suspect remains a member.
-    func isAbsent(_ replica: StoreHolder) -> Bool { memberOf[replica.name]?.replica != replica }
+    /// Returns whether the next view has no member with this replica's store. A node that is only suspected of having
+    /// failed is still a member.
+    func isAbsentFromNextView(_ replica: StoreHolder) -> Bool { memberOf[replica.name]?.replica != replica }
 }

@@ -14,21 +14,22 @@ import ApusPrimitives
 /// permanently may be impossible to revoke. Draining members vote only if all members are draining. A voter whose disk
 /// was wiped stays a voter under its new disk ID.
 enum VoterPlan {
-    static func voters(after view: View, _ situation: PlannedMembers) -> [StoreHolder] {
+    static func nextVoters(after view: View, among plannedMembers: PlannedMembers) -> [StoreHolder] {
         let present = Set(view.voters.map(\.name))
         func voterCandidates(where isEligible: (NodeName) -> Bool) -> [Member] {
-            let eligible = situation.members.filter { isEligible($0.id.name) }
+            let eligible = plannedMembers.members.filter { isEligible($0.id.name) }
             let voters = eligible.filter { present.contains($0.id.name) }
-            return voters.filter { situation.isAlive($0.id.name) } + voters.filter { !situation.isAlive($0.id.name) }
-                + eligible.filter { !present.contains($0.id.name) && situation.isAliveAndLinked($0.id.name) }
+            return voters.filter { plannedMembers.isAlive($0.id.name) }
+                + voters.filter { !plannedMembers.isAlive($0.id.name) }
+                + eligible.filter { !present.contains($0.id.name) && plannedMembers.isAliveAndConnected($0.id.name) }
         }
-        var chosen = voterCandidates { !situation.isDraining($0) }
+        var chosen = voterCandidates { !plannedMembers.isDraining($0) }
         if chosen.isEmpty { chosen = voterCandidates { _ in true } }
-        return chosen.prefix(voterCount(among: chosen.count)).map(\.voter).sorted()
+        return chosen.prefix(voterCount(forCandidateCount: chosen.count)).map(\.voter).sorted()
     }
 
     /// Returns the number of voters for the given number of candidates.
-    static func voterCount(among candidates: Int) -> Int {
+    static func voterCount(forCandidateCount candidates: Int) -> Int {
         let count = min(Limits.voters, candidates)
         return count > 2 && count.isMultiple(of: 2) ? count - 1 : count
     }

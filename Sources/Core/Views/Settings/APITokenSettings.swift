@@ -36,9 +36,10 @@ public struct APITokenSettings: Hashable, Sendable {
     /// The queues that the token may access. Each pattern is a name, or a prefix followed by `*`. Empty means all
     /// queues.
     public var queues: [String] = []
-    /// The task types that the token may access, with the same pattern syntax as `queues`.
+    /// The task types that the token may access. Each pattern is a name, or a prefix followed by `*`. Empty means all
+    /// types.
     public var types: [String] = []
-    /// The rate limit in requests per second at each node: 1...`Limits.tokenRate`.
+    /// The rate limit in requests per second at each node, in 1...`Limits.tokenRate`. Nil means no limit.
     public var rate: UInt32?
     public var createdAt: Timestamp
     public var expiresAt: Timestamp?
@@ -52,14 +53,14 @@ public struct APITokenSettings: Hashable, Sendable {
 
     public var hasPatterns: Bool { !queues.isEmpty || !types.isEmpty }
 
-    public func covers(queue: String) -> Bool { Self.matchesAnyPattern(queue, queues) }
-    public func covers(type: String) -> Bool { Self.matchesAnyPattern(type, types) }
+    public func allowsAccess(toQueue: String) -> Bool { Self.isAllowed(toQueue, byPatterns: queues) }
+    public func allowsAccess(toTaskType: String) -> Bool { Self.isAllowed(toTaskType, byPatterns: types) }
 
     public func hasExpired(at now: Timestamp) -> Bool { expiresAt.map { $0 <= now } ?? false }
 
     /// Returns whether `name` matches a pattern, or there are no patterns. Compares bytes, so canonically equivalent
     /// Unicode names do not match.
-    private static func matchesAnyPattern(_ name: String, _ patterns: [String]) -> Bool {
+    private static func isAllowed(_ name: String, byPatterns patterns: [String]) -> Bool {
         patterns.isEmpty
             || patterns.contains { pattern in
                 pattern.utf8.last == UInt8(ascii: "*")
@@ -67,7 +68,7 @@ public struct APITokenSettings: Hashable, Sendable {
             }
     }
 
-    public static func isPattern(_ text: String) -> Bool {
+    public static func isValidPattern(_ text: String) -> Bool {
         (1...Limits.nameBytes).contains(text.utf8.count) && !text.utf8.dropLast().contains(UInt8(ascii: "*"))
     }
 
@@ -75,17 +76,17 @@ public struct APITokenSettings: Hashable, Sendable {
     var cost: Int { (queues + types).reduce(64 + name.utf8.count) { $0 + 1 + $1.utf8.count } }
 
     func validate() throws(ViewError) {
-        func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("token \(name): invalid \(what)") }
+        func require(_ condition: Bool, fieldName: String) throws(ViewError) {
+            guard condition else { throw .malformed("token \(name): invalid \(fieldName)") }
         }
         guard NodeName.isValid(name) else { throw .malformed("invalid token name") }
-        try require(digest.count == Limits.tokenDigestBytes, "digest")
-        try require(!scopes.isEmpty && scopes.isSubset(of: .all), "scopes")
-        try require(max(queues.count, types.count) <= Limits.tokenPatterns, "pattern count")
-        try require((queues + types).allSatisfy(Self.isPattern), "pattern")
+        try require(digest.count == Limits.tokenDigestBytes, fieldName: "digest")
+        try require(!scopes.isEmpty && scopes.isSubset(of: .all), fieldName: "scopes")
+        try require(max(queues.count, types.count) <= Limits.tokenPatterns, fieldName: "pattern count")
+        try require((queues + types).allSatisfy(Self.isValidPattern), fieldName: "pattern")
         // An admin token cannot be restricted by patterns, because it could create an unrestricted token.
-        try require(!hasPatterns || !scopes.contains(.admin), "patterns")
-        try require(rate.map { (1...Limits.tokenRate).contains($0) } ?? true, "rate")
+        try require(!hasPatterns || !scopes.contains(.admin), fieldName: "patterns")
+        try require(rate.map { (1...Limits.tokenRate).contains($0) } ?? true, fieldName: "rate")
     }
 }
 
@@ -93,12 +94,13 @@ extension ClusterSettings {
     /// Whether the view contains token settings, which only releases with token support can read.
     public var usesTokens: Bool { requiresTokens || !tokens.isEmpty }
 
-    public func token(_ name: String) -> APITokenSettings? { tokens.first { $0.name == name } }
+    public func token(named name: String) -> APITokenSettings? { tokens.first { $0.name == name } }
 
-    /// Adds an API token. Expired tokens are removed if the new token needs their name or their capacity.
+    /// Adds an API token. An expired token with the same name is replaced, and all expired tokens are removed if there
+    /// is otherwise no capacity.
     mutating func add(_ token: APITokenSettings) throws(SettingsRejection) {
         tokens.removeAll { $0.name == token.name && $0.hasExpired(at: token.createdAt) }
-        guard self.token(token.name) == nil else { throw .tokenExists }
+        guard self.token(named: token.name) == nil else { throw .tokenExists }
         if !hasCapacity(for: token) { tokens.removeAll { $0.hasExpired(at: token.createdAt) } }
         guard hasCapacity(for: token) else { throw .tooManyTokens }
         tokens.insert(token, at: tokens.firstIndex { $0.name > token.name } ?? tokens.endIndex)
@@ -119,7 +121,7 @@ extension ClusterSettings {
 
 extension Limits {
     public static let tokens = 500
-    /// The maximum size of all API tokens together. Every view contains them.
+    /// The maximum total size of all API tokens in bytes. The size is limited because every view contains the tokens.
     public static let tokensBytes = 64 << 10
     /// The maximum number of queue patterns, and of type patterns, in one token.
     public static let tokenPatterns = 32

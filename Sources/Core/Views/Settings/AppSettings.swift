@@ -29,7 +29,7 @@ public struct AppSettings: Hashable, Sendable {
 
     public struct Schedule: Hashable, Sendable {
         public let name: String
-        /// The schedule's version when the app last created or changed it. 0 if the app never owned the schedule.
+        /// The schedule's version when the app last created or changed it, or 0 if the app never owned the schedule.
         public var version: UInt64
 
         public init(name: String, version: UInt64) {
@@ -90,11 +90,11 @@ public struct AppDeclaration: Hashable, Sendable {
 }
 
 extension ClusterSettings {
-    public func app(_ name: String) -> AppSettings? { apps.first { $0.name == name } }
+    public func app(named name: String) -> AppSettings? { apps.first { $0.name == name } }
 
     /// Returns the declared default options of a task type as JSON, or nil if there are none. If several apps declare
     /// the type, the first app by name wins.
-    public func defaults(ofType name: String) -> [UInt8]? {
+    public func defaultOptionsJSON(ofTaskType name: String) -> [UInt8]? {
         for app in apps {
             var (low, high) = (0, app.types.count)
             while low < high {
@@ -108,21 +108,22 @@ extension ClusterSettings {
 
     /// Replaces an app's declaration, and applies its queues and schedules.
     ///
-    /// - Parameter view: The number of the view that is being planned.
-    mutating func declareApp(_ declaration: AppDeclaration, inView view: UInt64) throws(SettingsRejection) {
-        let old = app(declaration.name) ?? AppSettings(name: declaration.name)
+    /// - Parameter viewNumber: The number of the view that is being planned.
+    mutating func applyAppDeclaration(_ declaration: AppDeclaration, viewNumber: UInt64) throws(SettingsRejection) {
+        let old = app(named: declaration.name) ?? AppSettings(name: declaration.name)
         try applyQueueDeclarationChange(from: old.queues, to: declaration.queues)
         var schedules: [AppSettings.Schedule] = []
         for schedule in declaration.schedules {
             let known = old.schedules.first { $0.name == schedule.name }?.version ?? 0
             // An operator or another app created or changed this schedule, so the declaration does not overwrite it.
-            if let present = self.schedule(schedule.name), present.version != known {
+            if let present = self.schedule(named: schedule.name), present.version != known {
                 schedules.append(AppSettings.Schedule(name: schedule.name, version: known))
                 continue
             }
-            try setSchedule(schedule, inView: view)
+            try setSchedule(schedule, viewNumber: viewNumber)
             schedules.append(
-                AppSettings.Schedule(name: schedule.name, version: self.schedule(schedule.name)?.version ?? view))
+                AppSettings.Schedule(
+                    name: schedule.name, version: self.schedule(named: schedule.name)?.version ?? viewNumber))
         }
         removeSchedules(old.schedules.filter { removed in !schedules.contains { $0.name == removed.name } })
         apps.removeAll { $0.name == declaration.name }
@@ -136,8 +137,8 @@ extension ClusterSettings {
     }
 
     /// Removes an app with its schedules, and resets the queue settings that still have the app's values.
-    mutating func removeApp(_ name: String) throws(SettingsRejection) {
-        guard let app = app(name) else { return }
+    mutating func removeApp(named name: String) throws(SettingsRejection) {
+        guard let app = app(named: name) else { return }
         try applyQueueDeclarationChange(from: app.queues, to: [])
         removeSchedules(app.schedules)
         apps.removeAll { $0.name == name }
@@ -148,17 +149,17 @@ extension ClusterSettings {
         for schedule in removed where schedule.version > 0 { schedules.removeAll { $0.name == schedule.name } }
     }
 
-    /// Applies the difference between two queue declarations. A setting belongs to the app only while it has the value
-    /// that the app declared.
+    /// Updates the queue settings from an app's old declaration to its new declaration. A setting that an operator has
+    /// changed is left as it is.
     private mutating func applyQueueDeclarationChange(
         from old: [AppSettings.Queue], to new: [AppSettings.Queue]
     ) throws(SettingsRejection) {
         for name in Set(old.map(\.name) + new.map(\.name)).sorted() {
             let before = old.first { $0.name == name }?.fields ?? []
             let after = new.first { $0.name == name }?.fields ?? []
-            var queue = queue(name)
-            for field in before where queue.matches(field) { queue.set(field.reset) }
-            for field in after where queue.matches(field.reset) { queue.set(field) }
+            var queue = queueSettings(named: name)
+            for field in before where queue.hasSetting(field) { queue.set(field.reset) }
+            for field in after where queue.hasSetting(field.reset) { queue.set(field) }
             try setQueueSettings(queue)
         }
     }
@@ -175,7 +176,7 @@ extension ClusterSettings {
 }
 
 extension QueueSettings {
-    public func matches(_ field: QueueField) -> Bool {
+    public func hasSetting(_ field: QueueField) -> Bool {
         var same = self
         same.set(field)
         return same == self
@@ -203,9 +204,10 @@ extension QueueField {
 
 extension Limits {
     public static let apps = 100
-    /// The maximum size of all app declarations together. Every view contains them.
+    /// The maximum total size of all app declarations in bytes. The size is limited because every view contains the
+    /// declarations.
     public static let appsBytes = 128 << 10
-    /// The maximum size of the default options of one task type.
+    /// The maximum size of the default options of one task type, in bytes.
     public static let typeDefaultsBytes = 1024
     /// The maximum number of task types, of queues and of schedules that one app can declare.
     public static let declaredParts = 1000

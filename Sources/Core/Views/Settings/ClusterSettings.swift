@@ -42,12 +42,12 @@ public struct ClusterSettings: Hashable, Sendable {
     }
 
     /// Returns a queue's settings, or the defaults if the queue has none.
-    public func queue(_ name: String) -> QueueSettings {
+    public func queueSettings(named name: String) -> QueueSettings {
         let index = queueInsertionIndex(of: name)
         return index < queues.count && queues[index].name == name ? queues[index] : QueueSettings(name: name)
     }
 
-    /// Returns the index at which the queue is in `queues`, or would be inserted.
+    /// Returns the index of the named queue in `queues`, or the index at which it would be inserted.
     private func queueInsertionIndex(of name: String) -> Int {
         var (low, high) = (0, queues.count)
         while low < high {
@@ -79,38 +79,40 @@ public struct QueueSettings: Hashable, Sendable {
     /// The cluster-wide number of unfinished tasks at which submissions are rejected. If nil, only the nodes' own
     /// limits apply.
     public var maxLength: UInt32?
-    /// The approximate cluster-wide size of unfinished tasks at which submissions are rejected. Nil means no queue
-    /// limit.
+    /// The approximate cluster-wide size of unfinished tasks, in bytes, at which submissions are rejected. Nil means no
+    /// queue limit.
     public var maxBytes: UInt64?
     /// The retry count for tasks that do not specify one. Nil means the global default.
     public var maxRetries: UInt16?
-    /// The backoff policy for tasks that do not specify one. Its `maxRetries` is unused and always 0.
+    /// The backoff policy for tasks that do not specify one, or nil for the global default. The policy's own
+    /// `maxRetries` is unused and always 0.
     public var retry: RetryPolicy?
-    /// The timeout in milliseconds for tasks that do not specify one.
+    /// The timeout in milliseconds for tasks that do not specify one. Nil means the global default.
     public var timeout: UInt32?
     /// The queue's relative share of task starts while several queues have ready tasks of the same priority:
     /// 1...`Limits.queueWeight`.
     public var weight: UInt16 = 1
-    /// The cluster-wide rate limit, in thousandths of a task start per second: 1...`Limits.queueRate`.
+    /// The cluster-wide rate limit, in thousandths of a task start per second, in 1...`Limits.queueRate`. Nil means no
+    /// limit.
     public var rate: UInt32?
-    /// The cluster-wide limit on concurrently running tasks, at least 1.
+    /// The cluster-wide limit on concurrently running tasks, at least 1. Nil means no limit.
     public var concurrency: UInt32?
 
     public init(name: String) { self.name = name }
 
     func validate() throws(ViewError) {
-        func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("queue \(name): invalid \(what)") }
+        func require(_ condition: Bool, fieldName: String) throws(ViewError) {
+            guard condition else { throw .malformed("queue \(name): invalid \(fieldName)") }
         }
         guard NodeName.isValid(name) else { throw .malformed("invalid queue name") }
-        try require(self != QueueSettings(name: name), "settings (none is set)")
-        try require(maxRetries.map { $0 <= Limits.retries } ?? true, "retries")
-        try require(retry.map { $0.maxRetries == 0 && $0.jitter <= 1000 } ?? true, "retry")
-        try require(timeout.map { $0 <= Limits.timeoutSeconds * 1000 } ?? true, "timeout")
-        try require((1...Limits.queueWeight).contains(weight), "weight")
-        try require(maxBytes.map { $0 <= Limits.queueBytes } ?? true, "bytes")
-        try require(rate.map { (1...Limits.queueRate).contains($0) } ?? true, "rate")
-        try require(concurrency != 0, "concurrency")
+        try require(self != QueueSettings(name: name), fieldName: "settings (none is set)")
+        try require(maxRetries.map { $0 <= Limits.retries } ?? true, fieldName: "retries")
+        try require(retry.map { $0.maxRetries == 0 && $0.jitter <= 1000 } ?? true, fieldName: "retry")
+        try require(timeout.map { $0 <= Limits.timeoutSeconds * 1000 } ?? true, fieldName: "timeout")
+        try require((1...Limits.queueWeight).contains(weight), fieldName: "weight")
+        try require(maxBytes.map { $0 <= Limits.queueBytes } ?? true, fieldName: "bytes")
+        try require(rate.map { (1...Limits.queueRate).contains($0) } ?? true, fieldName: "rate")
+        try require(concurrency != 0, fieldName: "concurrency")
     }
 }
 
@@ -118,7 +120,8 @@ extension Limits {
     /// The maximum number of queues with non-default settings.
     public static let configuredQueues = 1000
     public static let queueWeight: UInt16 = 1000
-    /// The highest rate limit in thousandths, which is one million task starts per second.
+    /// The highest allowed rate limit of a queue, in thousandths of a task start per second. This is one million starts
+    /// per second.
     public static let queueRate: UInt32 = 1_000_000_000
     /// The highest value of a queue's `maxBytes` setting.
     public static let queueBytes: UInt64 = 1 << 50

@@ -13,7 +13,8 @@ public struct ScheduleSettings: Hashable, Sendable {
         case interval(UInt64)
     }
 
-    /// The options that the scheduled task omits, and that it takes from its queue's settings at each firing.
+    /// The options that the scheduled task does not set itself, and that are read from its queue's settings each time
+    /// the schedule fires.
     public struct Inherited: OptionSet, Hashable, Sendable {
         public let rawValue: UInt8
         public init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -32,7 +33,7 @@ public struct ScheduleSettings: Hashable, Sendable {
     public var catchUp: CatchUpPolicy
     public var isPaused: Bool
     public var inherited: Inherited
-    /// The task in wire encoding, at most `Limits.scheduledTaskBytes`.
+    /// The task to submit, in wire encoding and at most `Limits.scheduledTaskBytes` long.
     public var task: [UInt8]
     /// The number of the view that created or last changed the schedule.
     public var version: UInt64
@@ -70,31 +71,32 @@ public struct ScheduleSettings: Hashable, Sendable {
     }
 
     func validate() throws(ViewError) {
-        func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("schedule \(name): invalid \(what)") }
+        func require(_ condition: Bool, fieldName: String) throws(ViewError) {
+            guard condition else { throw .malformed("schedule \(name): invalid \(fieldName)") }
         }
         guard NodeName.isValid(name) else { throw .malformed("invalid schedule name") }
         switch timing {
         case .cron(let text, let zone):
-            try require((1...Limits.cronBytes).contains(text.utf8.count), "cron expression")
-            try require((1...Limits.nameBytes).contains(zone.utf8.count), "time zone")
+            try require((1...Limits.cronBytes).contains(text.utf8.count), fieldName: "cron expression")
+            try require((1...Limits.nameBytes).contains(zone.utf8.count), fieldName: "time zone")
         case .interval(let milliseconds):
             try require(
-                (UInt64(Limits.scheduleInterval)...UInt64(Limits.longestInterval)).contains(milliseconds), "interval")
+                (UInt64(Limits.scheduleInterval)...UInt64(Limits.longestInterval)).contains(milliseconds),
+                fieldName: "interval")
         }
-        try require(jitter <= Limits.scheduleJitter, "jitter")
-        try require(inherited.isSubset(of: .all), "inheritance")
-        try require((1...Limits.scheduledTaskBytes).contains(task.count), "task")
+        try require(jitter <= Limits.scheduleJitter, fieldName: "jitter")
+        try require(inherited.isSubset(of: .all), fieldName: "inheritance")
+        try require((1...Limits.scheduledTaskBytes).contains(task.count), fieldName: "task")
         // The encoder clamps times to this range, so another value would make the stored view differ from the decided
         // view.
         for time in [since, createdAt] {
-            try require((0...Limits.lastMillisecond).contains(time.milliseconds), "time")
+            try require((0...Limits.lastMillisecond).contains(time.milliseconds), fieldName: "time")
         }
     }
 }
 
 extension ClusterSettings {
-    public func schedule(_ name: String) -> ScheduleSettings? {
+    public func schedule(named name: String) -> ScheduleSettings? {
         let position = schedulePosition(of: name)
         return position.isKnown ? schedules[position.index] : nil
     }
@@ -111,8 +113,8 @@ extension ClusterSettings {
 
     /// Creates or replaces a schedule. An unchanged schedule keeps its version.
     ///
-    /// - Parameter view: The number of the view that is being planned.
-    mutating func setSchedule(_ schedule: ScheduleSettings, inView view: UInt64) throws(SettingsRejection) {
+    /// - Parameter viewNumber: The number of the view that is being planned, which becomes the schedule's version.
+    mutating func setSchedule(_ schedule: ScheduleSettings, viewNumber: UInt64) throws(SettingsRejection) {
         let position = schedulePosition(of: schedule.name)
         var schedule = schedule
         if position.isKnown {
@@ -126,11 +128,11 @@ extension ClusterSettings {
             guard schedules.count < Limits.schedules else { throw .tooManySchedules }
             schedules.insert(schedule, at: position.index)
         }
-        schedules[position.index].version = view
+        schedules[position.index].version = viewNumber
         guard schedules.reduce(0, { $0 + $1.cost }) <= Limits.schedulesBytes else { throw .schedulesTooLarge }
     }
 
-    mutating func removeSchedule(_ name: String) throws(SettingsRejection) {
+    mutating func removeSchedule(named name: String) throws(SettingsRejection) {
         let position = schedulePosition(of: name)
         guard position.isKnown else { throw .unknownSchedule }
         schedules.remove(at: position.index)

@@ -43,7 +43,7 @@ public enum QueueField: Hashable, Sendable {
 
 /// The reason why a settings operation was rejected.
 public enum SettingsRejection: UInt8, Error, Hashable, Sendable, CaseIterable {
-    /// The maximum number of queues already have settings.
+    /// The limit on the number of queues with non-default settings has been reached.
     case tooManyQueues = 1
     /// The resulting settings would be invalid. The request came from a faulty peer, or from a release with other
     /// limits.
@@ -66,9 +66,9 @@ public enum SettingsRejection: UInt8, Error, Hashable, Sendable, CaseIterable {
 
 /// A node's request to apply a settings operation in the next view.
 ///
-/// The request is valid only in the view that it names. Only the following view can therefore apply it, at most once
-/// however often it is repeated. The requesting node repeats the request until it installs a later view. If that view
-/// does not record the change, the node sends a new request that names that view.
+/// The request names the current view, and only the view that directly follows can apply it. It is therefore applied at
+/// most once, however often it is repeated. The requesting node repeats the request until it installs a later view. If
+/// that later view does not record the change, the node sends a new request that names the later view.
 public struct SettingsChange: Hashable, Sendable {
     /// A random ID, chosen by the requesting node.
     public var id: UInt64
@@ -95,29 +95,29 @@ public struct AppliedChange: Hashable, Sendable {
 }
 
 extension ClusterSettings {
-    /// Returns the settings that result from one operation.
+    /// Returns the settings that result from applying one operation.
     ///
     /// - Parameter view: The number of the view that is being planned.
     public func applying(
-        _ operation: SettingsOperation, in view: UInt64
+        _ operation: SettingsOperation, forViewNumber view: UInt64
     ) throws(SettingsRejection) -> ClusterSettings {
         var next = self
         switch operation {
         case .queue(let name, let fields):
-            var queue = queue(name)
+            var queue = queueSettings(named: name)
             for field in fields { queue.set(field) }
             try next.setQueueSettings(queue)
         case .subscribe(let subscription): try next.setSubscription(subscription)
         case .unsubscribe(let name):
             next.subscriptions.removeAll { $0.name == name }
-        case .schedule(let schedule): try next.setSchedule(schedule, inView: view)
-        case .deleteSchedule(let name): try next.removeSchedule(name)
+        case .schedule(let schedule): try next.setSchedule(schedule, viewNumber: view)
+        case .deleteSchedule(let name): try next.removeSchedule(named: name)
         case .type(let name, let fields):
             var type = typeSettings(named: name)
             for field in fields { type.set(field) }
             try next.setTypeSettings(type)
-        case .app(let declaration): try next.declareApp(declaration, inView: view)
-        case .deleteApp(let name): try next.removeApp(name)
+        case .app(let declaration): try next.applyAppDeclaration(declaration, viewNumber: view)
+        case .deleteApp(let name): try next.removeApp(named: name)
         case .addToken(let token): try next.add(token)
         case .revokeToken(let name): next.tokens.removeAll { $0.name == name }
         case .requireTokens(let isRequired): next.requiresTokens = isRequired
@@ -134,13 +134,13 @@ extension ClusterSettings {
 
     /// Returns the settings that result from applying `changes` in ID order, so the result does not depend on the order
     /// in which the proposer received them.
-    func applying(_ changes: [SettingsChange], in view: UInt64) -> ClusterSettings {
+    func applying(_ changes: [SettingsChange], forViewNumber view: UInt64) -> ClusterSettings {
         var next = self
         var last: UInt64?
         for change in changes.sorted(by: { $0.id < $1.id }).prefix(Limits.changesPerView) where change.id != last {
             last = change.id
             do throws(SettingsRejection) {
-                next = try next.applying(change.operation, in: view)
+                next = try next.applying(change.operation, forViewNumber: view)
                 next.applied.append(AppliedChange(id: change.id))
             } catch {
                 next.applied.append(AppliedChange(id: change.id, rejection: error))
@@ -165,7 +165,7 @@ extension ClusterSettings {
         }
         for subscription in subscriptions { try subscription.validate() }
         try validateSchedules()
-        try validateTypes()
+        try validateTaskTypeSettings()
         try validateApps()
         try validateTokens()
         guard applied.count <= Limits.appliedChanges else {

@@ -28,8 +28,8 @@ public struct Subscription: Hashable, Sendable {
 
 extension ClusterSettings {
     /// Returns the subscriptions whose pattern matches `topic`, sorted by name.
-    public func subscribers(of topic: String) -> [Subscription] {
-        subscriptions.filter { $0.pattern.matches(topic) }
+    public func subscriptions(matchingTopic topic: String) -> [Subscription] {
+        subscriptions.filter { $0.pattern.matches(topic: topic) }
     }
 
     mutating func setSubscription(_ subscription: Subscription) throws(SettingsRejection) {
@@ -44,8 +44,9 @@ extension ClusterSettings {
 
 extension Limits {
     public static let subscriptions = 500
-    /// The maximum size of all subscriptions together. Every view contains them.
+    /// The maximum total size of all subscriptions in bytes. The size is limited because every view contains the
+    /// subscriptions.
     public static let subscriptionBytes = 128 << 10
-    /// The maximum size of a subscription's task template.
+    /// The maximum size of a subscription's task template, in bytes.
     public static let subscribedTaskBytes = 4096
 }

@@ -16,9 +16,9 @@ public struct TypeSettings: Hashable, Sendable {
     }
 
     public let name: String
-    /// The URL to which nodes POST tasks of this type.
+    /// The URL to which nodes POST tasks of this type, or nil if the type has no HTTP endpoint.
     public var endpoint: String?
-    /// The limit on concurrently running tasks of this type per owner, at least 1.
+    /// The maximum number of tasks of this type that each owner node runs concurrently, at least 1. Nil means no limit.
     public var concurrency: UInt32?
     public var breaker: Breaker?
 
@@ -28,15 +28,15 @@ public struct TypeSettings: Hashable, Sendable {
     var cost: Int { 24 + name.utf8.count + (endpoint?.utf8.count ?? 0) }
 
     func validate() throws(ViewError) {
-        func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("task type \(name): invalid \(what)") }
+        func require(_ condition: Bool, fieldName: String) throws(ViewError) {
+            guard condition else { throw .malformed("task type \(name): invalid \(fieldName)") }
         }
         guard (1...Limits.nameBytes).contains(name.utf8.count) else { throw .malformed("invalid task type name") }
-        try require(self != TypeSettings(name: name), "settings (none is set)")
-        try require(endpoint.map { (1...Limits.urlBytes).contains($0.utf8.count) } ?? true, "endpoint")
-        try require(concurrency != 0, "concurrency")
-        try require(breaker.map { (1...Limits.breakerFailures).contains($0.failures) } ?? true, "breaker")
-        try require(breaker.map { (1...Limits.breakerCooldown).contains($0.cooldown) } ?? true, "rest")
+        try require(self != TypeSettings(name: name), fieldName: "settings (none is set)")
+        try require(endpoint.map { (1...Limits.urlBytes).contains($0.utf8.count) } ?? true, fieldName: "endpoint")
+        try require(concurrency != 0, fieldName: "concurrency")
+        try require(breaker.map { (1...Limits.breakerFailures).contains($0.failures) } ?? true, fieldName: "breaker")
+        try require(breaker.map { (1...Limits.breakerCooldown).contains($0.cooldown) } ?? true, fieldName: "rest")
     }
 }
 
@@ -73,7 +73,7 @@ extension ClusterSettings {
         }
     }
 
-    func validateTypes() throws(ViewError) {
+    func validateTaskTypeSettings() throws(ViewError) {
         guard types.count <= Limits.configuredTypes else { throw .malformed("too many task types (\(types.count))") }
         guard zip(types, types.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
             throw .malformed("task types are not sorted by name")
@@ -85,7 +85,8 @@ extension ClusterSettings {
 extension Limits {
     /// The maximum number of task types with non-default settings.
     public static let configuredTypes = 500
-    /// The maximum size of all task type settings together. Every view contains them.
+    /// The maximum total size of all task type settings in bytes. The size is limited because every view contains these
+    /// settings.
     public static let typeSettingsBytes = 128 << 10
     public static let breakerFailures: UInt32 = 1_000_000
     /// The longest circuit breaker cooldown, in milliseconds (one day).

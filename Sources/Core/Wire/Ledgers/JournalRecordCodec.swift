@@ -39,7 +39,7 @@ extension ByteWriter {
             writeUInt8(purpose.rawValue)
             writeVarint(committed)
             writeOptional(forgotten) { $0.writeTaskID($1) }
-            writeField(1, counts, unless: TaskCounts()) { $0.writeTaskCounts($1) }
+            writeField(1, counts, unlessEqualTo: TaskCounts()) { $0.writeTaskCounts($1) }
         case .dropped(let ledger):
             writeUInt8(7)
             writeLedgerID(ledger)

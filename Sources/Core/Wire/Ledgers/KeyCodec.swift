@@ -1,7 +1,7 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes key bindings, submissions with keys, and the handover of keys between home nodes.
+// Encodes idempotency key bindings, submissions with keys, and the handover of keys between ledgers.
 
 extension ByteWriter {
     /// The cause code in a `full` reply which indicates that the idempotency key capacity is exhausted.
@@ -18,7 +18,7 @@ extension ByteWriter {
         writeBodyDigest(value.body)
         writeTaskID(value.task)
         writeInstant(value.expiresAt)
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeKeyShipment(_ value: KeyShipment) {
@@ -51,14 +51,14 @@ extension ByteWriter {
         case .full(let seconds):
             writeUInt8(4)
             writeVarint(UInt64(seconds))
-        // Encodes the cause in the upper 16 bits of the delay. Earlier releases read this as a very long delay, and
-        // report their maximum.
+        // Encodes this case as `full`, with a cause code in the upper 16 bits of the retry delay. Earlier releases read
+        // the value as a very long delay, and report their maximum delay instead.
         case .keysFull(let seconds):
             writeUInt8(4)
             writeVarint(Self.keysFullCause << 16 | UInt64(min(seconds, 0xFFFF)))
         case .diskFull(let directory):
             writeUInt8(5)
-            writeTruncatedString(directory, upTo: Limits.directoryPathBytes)
+            writeTruncatedString(directory, maxBytes: Limits.directoryPathBytes)
         case .unavailable: writeUInt8(6)
         }
     }
@@ -79,14 +79,14 @@ extension ByteWriter {
 
 extension ByteReader {
     /// Reads a non-empty idempotency or ordering key.
-    mutating func readKey(_ field: String) throws(WireError) -> String {
-        let key = try readString(upTo: Limits.keyBytes, field)
-        guard !key.isEmpty else { throw .invalid(field) }
+    mutating func readKey(_ fieldName: String) throws(WireError) -> String {
+        let key = try readString(upTo: Limits.keyBytes, fieldName)
+        guard !key.isEmpty else { throw .invalid(fieldName) }
         return key
     }
 
-    mutating func readOptionalKey(_ field: String) throws(WireError) -> String? {
-        try readBool() ? try readKey(field) : nil
+    mutating func readOptionalKey(_ fieldName: String) throws(WireError) -> String? {
+        try readBool() ? try readKey(fieldName) : nil
     }
 
     public mutating func readBodyDigest() throws(WireError) -> BodyDigest {
@@ -147,14 +147,14 @@ extension ByteReader {
                 holders: try readNodeNames(upTo: Limits.replicas, "holders"))
         case 2: .notHome
         case 3: .moving
-        case 4: Self.capacityRejection(decoding: try readVarint32("seconds"))
+        case 4: Self.capacityRejection(fromPackedCauseAndDelay: try readVarint32("seconds"))
         case 5: .diskFull(directory: try readString(upTo: Limits.directoryPathBytes, "data directory"))
         case 6: .unavailable
         default: throw .invalid("reply about keys")
         }
     }
 
-    private static func capacityRejection(decoding value: UInt32) -> KeyedReply {
+    private static func capacityRejection(fromPackedCauseAndDelay value: UInt32) -> KeyedReply {
         UInt64(value >> 16) == ByteWriter.keysFullCause
             ? .keysFull(retryAfter: value & 0xFFFF) : .full(retryAfter: value & 0xFFFF)
     }

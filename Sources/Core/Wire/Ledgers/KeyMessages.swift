@@ -1,13 +1,14 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// A request that the home node of some keys accept tasks with those keys. The home decides all of the tasks or none.
+/// A request to accept tasks that have idempotency or ordering keys, sent to the node that holds those keys (their
+/// home). The home decides on either all of the tasks or none.
 public struct KeyedRequest: Hashable, Sendable {
     /// The ledger that holds the keys' shards, according to the sender's view.
     public var home: LedgerID
     /// The ID that each task gets if it is accepted.
     public var ids: [TaskID]
-    /// For each task, whether it was sent to this ledger before with the same ID and got no response.
+    /// For each task, whether an earlier request to this ledger carried the same task ID and got no response.
     public var isResend: [Bool]
     public var specs: [TaskSpec]
 
@@ -19,18 +20,18 @@ public struct KeyedRequest: Hashable, Sendable {
     }
 }
 
-/// A home node's response to a `KeyedRequest`.
+/// The response to a `KeyedRequest`, from the node that holds the tasks' keys.
 public enum KeyedReply: Hashable, Sendable {
-    /// The decisions are committed, and are listed in the order of the tasks.
+    /// The committed decision for each task, in request order. `holders` names the nodes that store the tasks.
     case decided([KeyedDecision], holders: [NodeName])
     case notHome
     case moving
-    /// The home has no capacity for the tasks, and may have some after `retryAfter` seconds.
+    /// The node has no capacity for the tasks. The sender may retry after `retryAfter` seconds.
     case full(retryAfter: UInt32)
-    /// The home's idempotency keys have reached their size limit, and some may expire after `retryAfter` seconds.
+    /// The node's idempotency keys have reached their size limit. Some keys may expire after `retryAfter` seconds.
     case keysFull(retryAfter: UInt32)
-    /// The disk that holds the home's data directory is full.
+    /// The disk that holds the node's data directory is full.
     case diskFull(directory: String)
-    /// The home is currently not allowed to accept tasks.
+    /// The node is currently not allowed to accept tasks.
     case unavailable
 }

@@ -25,7 +25,7 @@ extension ByteWriter {
         writeArray(value.keys) { $0.writeKeyBinding($1) }
         writeVarint(value.committed)
         writeOptional(value.evictedUpTo) { $0.writeTaskID($1) }
-        writeField(1, value.evictedCounts, unless: TaskCounts()) { $0.writeTaskCounts($1) }
+        writeField(1, value.evictedCounts, unlessEqualTo: TaskCounts()) { $0.writeTaskCounts($1) }
     }
 
     public mutating func writeReplicaReply(_ value: ReplicaReply) {
@@ -50,7 +50,7 @@ extension ByteWriter {
         writeLedgerID(value.ledger)
         writeArray(value.tail) { $0.writeLedgerEntry($1) }
         if let sourceLedger = value.sourceLedger {
-            writeField(1, sourceLedger, unless: LedgerID(0)) { $0.writeLedgerID($1) }
+            writeField(1, sourceLedger, unlessEqualTo: LedgerID(0)) { $0.writeLedgerID($1) }
         }
     }
 
@@ -65,11 +65,11 @@ extension ByteWriter {
         writeTaskSpec(value.spec)
         writeBool(value.isIsolated)
         writeParentOutcomes(value.parents)
-        writeField(1, value.checkpoint, unless: []) { $0.writeByteString($1) }
-        writeField(2, value.isSuspect, unless: false) { $0.writeBool($1) }
-        writeField(3, value.awaited, unless: []) { $0.writeAwaitedTasks($1) }
-        writeField(4, value.isLastAttempt, unless: false) { $0.writeBool($1) }
-        endFields()
+        writeField(1, value.checkpoint, unlessEqualTo: []) { $0.writeByteString($1) }
+        writeField(2, value.isSuspect, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(3, value.awaited, unlessEqualTo: []) { $0.writeAwaitedTasks($1) }
+        writeField(4, value.isLastAttempt, unlessEqualTo: false) { $0.writeBool($1) }
+        writeEndOfFields()
     }
 
     public mutating func writeAttemptReport(_ value: AttemptReport) {
@@ -89,7 +89,7 @@ extension ByteWriter {
             writeUInt8(5)
             self.writeSuspension(suspension)
         }
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeStealRequest(_ value: StealRequest) {
@@ -130,7 +130,7 @@ extension ByteReader {
     /// Reads an offer request, which must be the last value of its message.
     public mutating func readOfferRequest() throws(WireError) -> OfferRequest {
         var request = OfferRequest(ledger: try readLedgerID(), tail: try readLedgerEntries())
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
             request.sourceLedger = try reader.readLedgerID()
             return true
@@ -151,9 +151,10 @@ extension ByteReader {
     public mutating func readAssignment() throws(WireError) -> Assignment {
         let attempt = try readAttemptID()
         var assignment = Assignment(
-            ledger: attempt.ledger, id: attempt.id, token: attempt.token, spec: try readUnnormalizedTaskSpec(),
+            ledger: attempt.ledger, id: attempt.id, token: attempt.token,
+            spec: try readTaskSpecKeepingDuplicateParents(),
             isIsolated: try readBool(), parents: try readParentOutcomes())
-        assignment.spec.dependencies.removeDuplicateParents(&assignment.parents)
+        assignment.spec.dependencies.removeDuplicateParents(andTheirOutcomes: &assignment.parents)
         guard assignment.parents.count == assignment.spec.dependencies.parents.count else {
             throw .invalid("dependency results")
         }
@@ -195,6 +196,6 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// The maximum number of tasks that one steal can request.
+    /// The maximum number of tasks in one steal request.
     public static let stealRequestTasks = 65_535
 }

@@ -14,17 +14,18 @@ extension ByteWriter {
         writeLedgerEvent(value.event)
         // Newer event properties are numbered fields of the entry, so that earlier releases can skip them.
         switch value.event {
-        case .workflowEnded(_, _, _, _, let steps): writeField(1, steps, unless: 0) { $0.writeVarint(UInt64($1)) }
+        case .workflowEnded(_, _, _, _, let steps):
+            writeField(1, steps, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         case .started(_, _, _, let silence): writeField(2, silence) { $0.writeVarint(UInt64($1)) }
         case .retried(_, _, _, _, let timing):
-            writeField(3, timing, unless: RunTiming()) { writer, timing in
+            writeField(3, timing, unlessEqualTo: RunTiming()) { writer, timing in
                 writer.writeOptional(timing.due) { $0.writeInstant($1) }
                 writer.writeOptional(timing.expires) { $0.writeInstant($1) }
                 writer.writeOptional(timing.expiry) { $0.writeVarint($1) }
             }
         default: break
         }
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeLedgerEvent(_ value: LedgerEvent) {

@@ -45,7 +45,7 @@ extension ByteWriter {
         writeVarint(value.requested)
         writeOptional(value.stoppedAt) { $0.writeTaskID($1) }
         writeBool(value.isCommitted)
-        writeCoveredLedgers(1, value.covered)
+        writeCoveredLedgers(fieldNumber: 1, value.covered)
     }
 }
 

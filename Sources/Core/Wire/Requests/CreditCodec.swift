@@ -38,12 +38,12 @@ extension ByteReader {
         CreditGrant(
             number: try readVarint(),
             credits: UInt32(try readBoundedVarint(upTo: UInt64(Limits.creditsPerGrant), "credits")),
-            shortage: try readCreditShortage(orNone: true))
+            shortage: try readCreditShortage(allowingNone: true))
     }
 
-    mutating func readCreditShortage(orNone: Bool) throws(WireError) -> CreditShortage? {
+    mutating func readCreditShortage(allowingNone: Bool) throws(WireError) -> CreditShortage? {
         let code = try readUInt8()
-        if code == 0, orNone { return nil }
+        if code == 0, allowingNone { return nil }
         guard let shortage = CreditShortage(rawValue: code) else { throw .invalid("shortage of credits") }
         return shortage
     }

@@ -16,15 +16,15 @@ extension ByteWriter {
     public mutating func writeErrorsReply(_ value: ErrorsReply) {
         writeVarint(value.groups.ungrouped)
         writeArray(value.groups.groups) { $0.writeErrorGroup($1) }
-        writeCoveredLedgers(1, value.covered)
+        writeCoveredLedgers(fieldNumber: 1, value.covered)
     }
 
     private mutating func writeErrorGroup(_ group: ErrorGroup) {
         writeUInt32(group.id.rawValue)
         writeString(group.taskType)
-        writeTruncatedString(group.type, upTo: Limits.nameBytes)
-        writeTruncatedString(group.cause, upTo: Limits.causeBytes)
-        writeOptional(group.location) { $0.writeTruncatedString($1, upTo: Limits.fullSourceLocationBytes) }
+        writeTruncatedString(group.type, maxBytes: Limits.nameBytes)
+        writeTruncatedString(group.cause, maxBytes: Limits.causeBytes)
+        writeOptional(group.location) { $0.writeTruncatedString($1, maxBytes: Limits.fullSourceLocationBytes) }
         writeTaskID(group.sample)
         writeTimestamp(group.first)
         writeTimestamp(group.last)
@@ -33,9 +33,9 @@ extension ByteWriter {
             writer.writeVarint(UInt64(truncatingIfNeeded: minute.key))
             writer.writeVarint(minute.value)
         }
-        writeArray(group.versions.sorted()) { $0.writeTruncatedString($1, upTo: Limits.errorLocationBytes) }
+        writeArray(group.versions.sorted()) { $0.writeTruncatedString($1, maxBytes: Limits.errorLocationBytes) }
         writeArray(group.queues.sorted()) { $0.writeString($1) }
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeStalledKeys(_ value: StalledKeys) {
@@ -44,7 +44,7 @@ extension ByteWriter {
             writer.writeTaskRecord(key.head)
             writer.writeVarint(key.waiting)
             writer.writeDuration(key.age)
-            writer.endFields()
+            writer.writeEndOfFields()
         }
     }
 
@@ -81,7 +81,7 @@ extension ByteReader {
         for _ in 0..<(try readCount(upTo: Limits.namesPerGroup, "versions")) {
             group.versions.insert(try readString(upTo: Limits.errorLocationBytes, "version"))
         }
-        group.queues = try readGroupNames()
+        group.queues = try readNameSet()
         try skipFields()
         return group
     }
@@ -95,7 +95,7 @@ extension ByteReader {
             return key
         }
         var stalled = StalledKeys()
-        stalled.add(keys, total: total)
+        stalled.add(keys, totalCount: total)
         return stalled
     }
 
@@ -117,11 +117,11 @@ extension ByteReader {
             reason: try readWaitReason(), count: try readVarint())
     }
 
-    /// Reads the trailing fields of a message or record whose only numbered field is the counts of a ledger's removed
-    /// tasks.
+    /// Reads the trailing numbered fields of a message or record, and returns the counts of a ledger's removed tasks,
+    /// which are the only such field. Returns zero counts if the field is absent.
     mutating func readTrailingTaskCounts() throws(WireError) -> TaskCounts {
         var counts = TaskCounts()
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             if number == 1 { counts = try reader.readTaskCounts() }
             return number == 1
         }

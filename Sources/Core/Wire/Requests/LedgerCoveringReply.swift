@@ -10,7 +10,7 @@ public protocol LedgerCoveringReply: Sendable {
 }
 
 extension ByteWriter {
-    mutating func writeCoveredLedgers(_ number: UInt64, _ value: Set<LedgerID>?) {
+    mutating func writeCoveredLedgers(fieldNumber number: UInt64, _ value: Set<LedgerID>?) {
         writeField(number, value?.sorted()) { writer, ledgers in writer.writeArray(ledgers) { $0.writeLedgerID($1) } }
     }
 }
@@ -20,10 +20,11 @@ extension ByteReader {
         Set(try readLedgerIDs(upTo: Limits.ledgers, "ledgers"))
     }
 
-    /// Reads the trailing fields of a message whose only numbered field is the set of covered ledgers.
+    /// Reads the trailing numbered fields of a message, and returns the searched ledgers, which are the only such
+    /// field. Returns nil if the field is absent.
     mutating func readTrailingCoveredLedgers() throws(WireError) -> Set<LedgerID>? {
         var covered: Set<LedgerID>?
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
             covered = try reader.readCoveredLedgers()
             return true

@@ -7,8 +7,8 @@ extension ByteWriter {
         writeNodeID(value.node)
         writeVarint(UInt64(value.slots))
         writeLoadDigest(value.load)
-        writeArray(value.running) { $0.writeOwnerCount($1) }
-        writeArray(value.stolen) { $0.writeOwnerCount($1) }
+        writeArray(value.running) { $0.writeTaskCountOfOwner($1) }
+        writeArray(value.stolen) { $0.writeTaskCountOfOwner($1) }
         for counter in [value.accepted, value.completed, value.failed, value.deadLetters] { writeVarint(counter) }
         writeArray(value.queues) { writer, queue in
             writer.writeString(queue.name)
@@ -24,10 +24,10 @@ extension ByteWriter {
             writer.writeFailover(failover)
             writer.writeOptional(failover.progress) { $0.writeFailoverProgress($1) }
         }
-        endFields()
+        writeEndOfFields()
     }
 
-    private mutating func writeOwnerCount(_ value: NodeLiveStats.OwnerCount) {
+    private mutating func writeTaskCountOfOwner(_ value: NodeLiveStats.OwnerCount) {
         writeNodeName(value.owner)
         writeVarint(value.count)
     }
@@ -62,8 +62,8 @@ extension ByteReader {
     public mutating func readNodeLiveStats() throws(WireError) -> NodeLiveStats {
         var stats = NodeLiveStats(node: try readMemberID(), slots: try readVarint32("slots"))
         stats.load = try readLoadDigest()
-        stats.running = try readOwnerCounts()
-        stats.stolen = try readOwnerCounts()
+        stats.running = try readTaskCountsByOwner()
+        stats.stolen = try readTaskCountsByOwner()
         stats.accepted = try readVarint()
         stats.completed = try readVarint()
         stats.failed = try readVarint()
@@ -87,7 +87,7 @@ extension ByteReader {
         return stats
     }
 
-    private mutating func readOwnerCounts() throws(WireError) -> [NodeLiveStats.OwnerCount] {
+    private mutating func readTaskCountsByOwner() throws(WireError) -> [NodeLiveStats.OwnerCount] {
         try readArray(upTo: Limits.members, "shares") { reader throws(WireError) in
             NodeLiveStats.OwnerCount(owner: try reader.readNodeName(), count: try reader.readVarint())
         }

@@ -5,7 +5,7 @@ import ApusViews
 /// The status that a node reports to a peer that is assembling a cluster-wide report.
 ///
 /// A new statistic is an optional property with a numbered field in the codec below, because nodes of earlier releases
-/// do not send it. `OwnedQueue.status()` measures the value, and `MemberDocument` shows it in the HTTP API.
+/// do not send it. `OwnedQueue.currentNodeStatus()` measures the value, and `MemberDocument` shows it in the HTTP API.
 ///
 /// Size: a record of independent statistics that mirrors one wire message. Related values are grouped in nested types.
 public struct NodeStatus: Hashable, Sendable {
@@ -86,7 +86,7 @@ public struct NodeStatus: Hashable, Sendable {
 
     public struct Breaker: Hashable, Sendable {
         public var taskType: String
-        /// The remaining cooldown. Nil if the circuit breaker is half-open.
+        /// The time until the open circuit breaker allows a trial attempt. Nil if the breaker is half-open.
         public var cooldown: Duration?
         /// The queues that have tasks blocked by this circuit breaker.
         public var queues: [String]
@@ -150,7 +150,7 @@ public struct NodeStatus: Hashable, Sendable {
     /// The idempotency keys stored in the node's ledgers.
     public struct Keys: Hashable, Sendable {
         public var count: UInt64
-        /// The size of the keys in the ledger that uses the most space for keys.
+        /// The size in bytes of the idempotency keys in the node's fullest ledger.
         public var bytes: UInt64
         /// The maximum size of the keys in one ledger, in bytes.
         public var limit: UInt64
@@ -186,7 +186,7 @@ public struct NodeStatus: Hashable, Sendable {
     public struct DeadLetters: Hashable, Sendable {
         public var count: UInt64
         public var bytes: UInt64
-        /// The time at which the oldest dead letter failed.
+        /// The time at which the oldest dead letter failed. Nil if there are no dead letters.
         public var oldest: Timestamp?
         /// The number of dead letters evicted because of retention limits, since process start.
         public var dropped: UInt64
@@ -232,11 +232,12 @@ public struct NodeStatus: Hashable, Sendable {
     public var keys: Keys?
     /// The result file usage. Nil if the node runs an earlier release.
     public var files: Files?
-    /// The reason why the registry is not connected, using the error message from Redis if there is one.
+    /// The reason why the registry is not connected, using the error message from Redis if there is one. Nil if there
+    /// is no problem to report.
     public var registryProblem: String?
     /// The workers that poll this node for tasks, or did so in the last few minutes.
     public var workers: [WorkerSnapshot] = []
-    /// The leases that workers hold on this node's tasks, whichever node those workers poll.
+    /// The leases that workers hold on this node's tasks, including workers that poll other nodes.
     public var workerLeases: [WorkerLeaseSummary] = []
     /// Task types that this node first saw in the last few seconds, and that other nodes may not know yet.
     public var newTypes: [String] = []
@@ -315,12 +316,12 @@ extension ByteWriter {
         writeArray(value.failovers) { $0.writeFailover($1) }
         writeVarint(value.disk.journalBytes)
         writeBool(value.disk.isFull)
-        writeTruncatedString(value.disk.sync, upTo: Limits.nameBytes)
+        writeTruncatedString(value.disk.sync, maxBytes: Limits.nameBytes)
         writeOptional(value.disk.sinceSync) { $0.writeDuration($1) }
         writeDuration(value.disk.worstSync)
         writeBool(value.readiness.mayStart)
         writeBool(value.readiness.reachesMajority)
-        writeOptional(value.readiness.notReadyReason) { $0.writeTruncatedString($1, upTo: Limits.reasonBytes) }
+        writeOptional(value.readiness.notReadyReason) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
         for counter in [value.deadLetters.count, value.deadLetters.bytes, value.deadLetters.dropped] {
             writeVarint(counter)
         }
@@ -335,7 +336,7 @@ extension ByteWriter {
             writer.writeDuration(turns.p999Work)
             writer.writeDuration(turns.longestWork)
         }
-        writeField(2, value.breakers, unless: []) { writer, breakers in
+        writeField(2, value.breakers, unlessEqualTo: []) { writer, breakers in
             writer.writeArray(breakers) { writer, breaker in
                 writer.writeString(breaker.taskType)
                 writer.writeOptional(breaker.cooldown) { $0.writeDuration($1) }
@@ -343,27 +344,31 @@ extension ByteWriter {
             }
         }
         // The progress is a separate field, because the original encoding of a failover has no numbered fields.
-        writeField(3, value.failovers.compactMap(\.progress), unless: []) {
+        writeField(3, value.failovers.compactMap(\.progress), unlessEqualTo: []) {
             $0.writeArray($1) { $0.writeFailoverProgress($1) }
         }
-        writeField(4, value.types, unless: []) { writer, types in writer.writeArray(types) { $0.writeTypeStats($1) } }
+        writeField(4, value.types, unlessEqualTo: []) { writer, types in
+            writer.writeArray(types) { $0.writeTypeStats($1) }
+        }
         writeField(5, value.keys) { writer, keys in
             for counter in [keys.count, keys.bytes, keys.limit] { writer.writeVarint(counter) }
         }
-        writeField(6, value.warnings.prefix(Limits.nodeWarnings), unless: []) { writer, warnings in
-            writer.writeArray(warnings) { $0.writeTruncatedString($1, upTo: Limits.reasonBytes) }
+        writeField(6, value.warnings.prefix(Limits.nodeWarnings), unlessEqualTo: []) { writer, warnings in
+            writer.writeArray(warnings) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
         }
         writeField(7, value.files) { writer, files in
             for counter in [files.count, files.bytes, files.limit] { writer.writeVarint(counter) }
         }
-        writeField(9, value.registryProblem) { $0.writeTruncatedString($1, upTo: Limits.reasonBytes) }
+        writeField(9, value.registryProblem) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
         writeField(10, value.disk.workBytes) { $0.writeVarint($1) }
-        writeField(11, value.workers, unless: []) { $0.writeArray($1) { $0.writeWorkerSnapshot($1) } }
-        writeField(12, value.workerLeases, unless: []) { $0.writeArray($1) { $0.writeWorkerLeaseSummary($1) } }
-        writeField(13, value.newTypes, unless: []) { $0.writeArray($1) { $0.writeString($1) } }
-        writeField(14, value.featureLevel, unless: 0) { $0.writeVarint($1) }
+        writeField(11, value.workers, unlessEqualTo: []) { $0.writeArray($1) { $0.writeWorkerSnapshot($1) } }
+        writeField(12, value.workerLeases, unlessEqualTo: []) { $0.writeArray($1) { $0.writeWorkerLeaseSummary($1) } }
+        writeField(13, value.newTypes, unlessEqualTo: []) { $0.writeArray($1) { $0.writeString($1) } }
+        writeField(14, value.featureLevel, unlessEqualTo: 0) { $0.writeVarint($1) }
         writeField(15, value.waiting) { $0.writeArray($1) { $0.writeWaitingTasks($1) } }
-        writeField(16, value.ledgers.compactMap(\.counts), unless: []) { $0.writeArray($1) { $0.writeTaskCounts($1) } }
+        writeField(16, value.ledgers.compactMap(\.counts), unlessEqualTo: []) {
+            $0.writeArray($1) { $0.writeTaskCounts($1) }
+        }
     }
 }
 
@@ -371,7 +376,7 @@ extension ByteReader {
     /// Reads a node status, which must be the last value of its message.
     public mutating func readNodeStatus() throws(WireError) -> NodeStatus {
         var status = try readFixedNodeStatusFields()
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1:
                 status.turns = NodeStatus.Turns(
@@ -454,9 +459,9 @@ extension ByteReader {
             stolen: try readVarint(),
             unwrittenResults: try readVarint(),
             isRegistryConnected: try readOptional { reader throws(WireError) in try reader.readBool() },
-            ledgers: try readLedgerCounts(),
+            ledgers: try readLedgerStatuses(),
             queues: try readArray(upTo: Limits.reportedQueues, "queues") { reader throws(WireError) in
-                try reader.readQueueDepth()
+                try reader.readQueueStatus()
             },
             failovers: try readArray(upTo: Limits.rememberedFailovers, "takeovers") { reader throws(WireError) in
                 try reader.readFailover()
@@ -487,7 +492,7 @@ extension ByteReader {
             notReadyReason: try readOptionalString(upTo: Limits.reasonBytes, "reason"))
     }
 
-    private mutating func readLedgerCounts() throws(WireError) -> [NodeStatus.Ledger] {
+    private mutating func readLedgerStatuses() throws(WireError) -> [NodeStatus.Ledger] {
         try readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
             NodeStatus.Ledger(id: try reader.readLedgerID(), unfinished: try reader.readVarint())
         }
@@ -501,7 +506,7 @@ extension ByteReader {
             since: try readTimestamp())
     }
 
-    private mutating func readQueueDepth() throws(WireError) -> NodeStatus.Queue {
+    private mutating func readQueueStatus() throws(WireError) -> NodeStatus.Queue {
         let name = try readString(upTo: Limits.nameBytes, "queue")
         let counts = try readArray(upTo: TaskStatus.allCases.count, "depth") { reader throws(WireError) in
             try reader.readVarint()
@@ -535,8 +540,8 @@ extension ByteReader {
 extension Limits {
     /// The maximum number of task types that one node can run.
     public static let servedTypes = 10_000
-    /// The maximum number of busy slots in a status. Higher than the slot count, because a stuck handler keeps running
-    /// alongside the next task.
+    /// The maximum number of busy slots in a status. This exceeds the slot count, because a stuck handler keeps running
+    /// alongside the slot's next task.
     static let busySlots = 65_536
     /// The number of recent failovers that a node remembers.
     public static let rememberedFailovers = 64

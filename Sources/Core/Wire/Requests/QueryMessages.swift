@@ -10,7 +10,7 @@ public enum LookupReply: Hashable, Sendable {
     /// The node had the task when the request arrived, but cannot report its state. Either the outcome is not committed
     /// yet, or the ledger may have moved to another node.
     case unsettled
-    /// One of the node's ledgers had the task with an outcome, but no longer retains it.
+    /// The task has finished, and the node's ledger no longer retains its record.
     case evicted
 }
 
@@ -23,44 +23,46 @@ public struct ListRequest: Hashable, Sendable {
     public var statuses: UInt8
     public var queue: String?
     public var taskType: String?
-    /// Matches only tasks that finished at least this long ago.
+    /// Matches only tasks that finished at least this long ago. Nil disables this filter.
     public var age: Duration?
-    /// Matches the type of a task's last failure, or a substring of the failure's message.
+    /// Matches only tasks whose last failure has this type, or has a message that contains this text. Nil disables this
+    /// filter.
     public var error: String?
     public var before: TaskID?
     public var limit: UInt32
     /// Whether to list workflows instead of tasks.
     public var listsWorkflows: Bool
-    /// Matches only tasks that this schedule created.
+    /// Matches only tasks that this schedule created. Nil disables this filter.
     public var schedule: String?
     /// Matches only tasks whose metadata contains all of these labels.
     public var labels: [TaskSpec.Label] = []
-    /// Matches only tasks that were created at or after this time.
+    /// Matches only tasks that were created at or after this time. Nil disables this filter.
     public var since: Timestamp?
     /// The maximum number of tasks to examine. Nil means no limit.
     public var budget: UInt32?
-    /// Matches only tasks that contain this text. See `TextSearch`.
+    /// Matches only tasks that contain this text (see `TextSearch`). Nil disables this filter.
     public var text: String?
     /// Whether the search for `text` includes payloads.
     public var readsPayloads = false
     /// Matches only these tasks, which are looked up by ID. Empty matches all tasks.
     public var ids: [TaskID] = []
-    /// Matches only tasks that are waiting for this reason.
+    /// Matches only tasks that are waiting for this reason. Nil disables this filter.
     public var waiting: WaitReason?
-    /// The task kinds that no executor serves. The caller supplies them, because an owner cannot determine them alone.
-    public var unserved: Set<TaskKind> = []  // Bound: `Limits.unservedKinds`.
-    /// Matches only tasks of this workflow.
+    /// The combinations of queue and task type that no node or worker serves, for the `waiting` filter. The caller
+    /// supplies them, because one owner does not know all executors.
+    public var unserved: Set<TaskKind> = []  // Bound: at most `Limits.unservedKinds` entries.
+    /// Matches only tasks of this workflow. Nil disables this filter.
     public var workflow: TaskID?
-    /// Matches only tasks whose last error belongs to this group.
+    /// Matches only tasks whose last error belongs to this error group. Nil disables this filter.
     public var group: ErrorGroupID?
     /// When listing workflows, true matches only topic messages, false excludes them, and nil matches both.
     public var listsMessages: Bool?
-    /// The ID of a bulk retry of dead letters, by which its outcome can be queried. In a list request with `ids`, the
-    /// owner counts those tasks as part of that retry.
+    /// The ID of a bulk retry of dead letters, by which its outcome can be queried later. If `ids` is also set, the
+    /// owner counts those tasks as part of that retry. Nil if the request is not about a bulk retry.
     public var retry: UInt64?
-    /// Matches only tasks that finished at or after this time.
+    /// Matches only tasks that finished at or after this time. Nil disables this filter.
     public var endedSince: Timestamp?
-    /// Matches only tasks that finished before this time.
+    /// Matches only tasks that finished before this time. Nil disables this filter.
     public var endedBefore: Timestamp?
 
     public init(
@@ -164,7 +166,7 @@ extension ByteWriter {
         case .unavailable: writeUInt8(3)
         case .diskFull(let directory):
             writeUInt8(4)
-            writeTruncatedString(directory, upTo: Limits.directoryPathBytes)
+            writeTruncatedString(directory, maxBytes: Limits.directoryPathBytes)
         case .queueFull(let fitting):
             writeUInt8(5)
             writeUInt32(fitting)
@@ -196,7 +198,7 @@ extension ByteWriter {
             writeLedgerID(ledger.ledger)
             writeUInt64(ledger.view)
             writeUInt64(ledger.term.rawValue)
-            writeField(1, ledger.counts, unless: TaskCounts()) { $0.writeTaskCounts($1) }
+            writeField(1, ledger.counts, unlessEqualTo: TaskCounts()) { $0.writeTaskCounts($1) }
         case .change(let change):
             writeUInt8(5)
             writeSettingsChange(change)
@@ -232,7 +234,7 @@ extension ByteReader {
             error: try readOptionalString(upTo: Limits.errorFilterBytes, "error"),
             before: try readOptionalTaskID(), limit: try readUInt32(),
             listsWorkflows: try readBool(), schedule: try readScheduleName())
-        try readListRequestFields(&request)
+        try readListRequestFields(into: &request)
         return request
     }
 

@@ -4,7 +4,8 @@ public import ApusTaskLedger
 /// One owner's tasks that match a `ListRequest`, newest first.
 public struct ListReply: LedgerCoveringReply, Hashable {
     public var tasks: [TaskRecord]
-    /// The last task examined, if the search stopped early. Older tasks may also match.
+    /// The last task examined if the search stopped early, in which case older tasks may also match. Nil if the search
+    /// was complete.
     public var stoppedAt: TaskID?
     public var covered: Set<LedgerID>?
     /// The wait reason of each task in `tasks`. Empty if the node runs an earlier release.
@@ -21,7 +22,7 @@ public struct ListReply: LedgerCoveringReply, Hashable {
 
     /// This reply, truncated to fit in one message. If tasks were removed, `stoppedAt` is the last remaining task.
     public var truncatedToFit: ListReply {
-        let part = tasks.longestPrefix(within: .list, cost: \.cost)
+        let part = tasks.longestPrefix(within: .list, byteSize: \.cost)
         guard part.count < tasks.count else { return self }
         return ListReply(
             tasks: Array(part), stoppedAt: part.last?.id, covered: covered, reasons: Array(reasons.prefix(part.count)))
@@ -50,15 +51,17 @@ public enum NodeAdminRequest: Hashable, Sendable {
     case drain
     /// Makes the node drain and then exit.
     case leave
-    /// Sets the node's minimum log level by name. If a duration is given, the previous level is restored afterwards.
+    /// Sets the node's minimum log level, given by its name. If a duration is given, the previous level is restored
+    /// after that time.
     case log(String, for: Duration?)
     /// Removes a dead process that will not return.
     case dismiss(NodeID)
 }
 
 extension ByteWriter {
-    /// Writes the list filters that later releases added, as the last fields of the message. Filters are essential
-    /// fields, so that a node that does not know a filter cannot return unfiltered results.
+    /// Writes the list filters that later releases added, as the last fields of the message. Filters are marked
+    /// essential, so that a node that does not know a filter rejects the request instead of returning unfiltered
+    /// results.
     mutating func writeListRequestFields(_ value: ListRequest) {
         if !value.labels.isEmpty { writeField(1, isEssential: true) { $0.writeLabels(value.labels) } }
         if let since = value.since { writeField(2, isEssential: true) { $0.writeTimestamp(since) } }
@@ -90,15 +93,15 @@ extension ByteWriter {
     public mutating func writeListReply(_ value: ListReply) {
         writeArray(value.tasks) { $0.writeTaskRecord($1) }
         writeField(1, value.stoppedAt) { $0.writeTaskID($1) }
-        writeCoveredLedgers(2, value.covered)
-        writeField(3, value.reasons, unless: []) {
+        writeCoveredLedgers(fieldNumber: 2, value.covered)
+        writeField(3, value.reasons, unlessEqualTo: []) {
             $0.writeArray($1) { $0.writeOptional($1) { $0.writeUInt8($1.rawValue) } }
         }
     }
 
     public mutating func writeDeadLetterGroupsReply(_ value: DeadLetterGroupsReply) {
         writeDeadLetterGroups(value.groups)
-        writeCoveredLedgers(1, value.covered)
+        writeCoveredLedgers(fieldNumber: 1, value.covered)
     }
 
     public mutating func writeDeadLetterGroups(_ value: DeadLetterGroups) {
@@ -112,7 +115,7 @@ extension ByteWriter {
             writer.writeTimestamp(group.newest)
             writer.writeTimestamp(group.oldest)
             writer.writeTaskID(group.sample)
-            writer.endFields()
+            writer.writeEndOfFields()
         }
     }
 
@@ -132,8 +135,8 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    mutating func readListRequestFields(_ request: inout ListRequest) throws(WireError) {
-        try readFields(isLast: true) { reader, number throws(WireError) in
+    mutating func readListRequestFields(into request: inout ListRequest) throws(WireError) {
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1: request.labels = try reader.readLabels()
             case 2: request.since = try reader.readTimestamp()
@@ -166,7 +169,7 @@ extension ByteReader {
     public mutating func readListReply() throws(WireError) -> ListReply {
         var reply = ListReply(
             tasks: try readTaskRecords(upTo: Limits.pageTasks + 1, "tasks"))
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1: reply.stoppedAt = try reader.readTaskID()
             case 2: reply.covered = try reader.readCoveredLedgers()
@@ -193,7 +196,7 @@ extension ByteReader {
                 message: try reader.readOptionalString(upTo: Limits.errorFilterBytes, "pattern"))
             let group = DeadLetterGroup(
                 likeness, count: Int(try reader.readBoundedVarint(upTo: UInt64(Int32.max), "dead letters")),
-                queues: try reader.readGroupNames(), taskTypes: try reader.readGroupNames(),
+                queues: try reader.readNameSet(), taskTypes: try reader.readNameSet(),
                 newest: try reader.readTimestamp(),
                 oldest: try reader.readTimestamp(), sample: try reader.readTaskID())
             try reader.skipFields()
@@ -202,7 +205,7 @@ extension ByteReader {
         return DeadLetterGroups(groups, searched: searched)
     }
 
-    mutating func readGroupNames() throws(WireError) -> Set<String> {
+    mutating func readNameSet() throws(WireError) -> Set<String> {
         Set(
             try readStrings(upTo: Limits.namesPerGroup, "names", eachUpTo: Limits.nameBytes, "name"))
     }

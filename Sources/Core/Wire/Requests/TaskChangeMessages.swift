@@ -4,13 +4,13 @@ public import ApusTaskLedger
 /// An owner's diagnostic information about one task.
 public struct TaskInspection: Hashable, Sendable {
     public var record: TaskRecord
-    /// The founder of the task's ledger.
+    /// The node that accepted the task, which is the node for which its ledger was created. Nil if unknown.
     public var accepter: NodeName?
     public var cause: WaitCause
     /// The reason why the owner rejects submissions. Nil if the owner accepts them.
     public var notReadyReason: String?
-    /// The first task with the same ordering key, if this task waits behind it. Nodes up to Apus 1.2 do not report this
-    /// value.
+    /// The first task with the same ordering key, which this task waits behind. Nil if the task is not waiting behind
+    /// another, or the owner runs Apus 1.2 or earlier.
     public var head: TaskID?
 
     public init(record: TaskRecord, accepter: NodeName?, cause: WaitCause, notReadyReason: String?, head: TaskID? = nil)
@@ -61,7 +61,7 @@ public struct DeadLetterChangeReply: LedgerCoveringReply, Hashable {
     public var changed: UInt64
     /// The number of matching dead letters that were not changed, because the owner has no capacity for them now.
     public var remaining: UInt64
-    /// The number of matching dead letters that the rules for a retry or purge reject.
+    /// The number of matching dead letters that were skipped because they may not be retried or purged.
     public var rejected: UInt64 = 0
     /// Whether the changes are committed. If false, only some of them may have taken effect.
     public var isCommitted: Bool
@@ -82,7 +82,7 @@ extension ByteWriter {
             writer.writeTaskRecord(value.record)
             writer.writeOptional(value.accepter) { $0.writeNodeName($1) }
             writer.writeWaitCause(value.cause)
-            writer.writeOptional(value.notReadyReason) { $0.writeTruncatedString($1, upTo: Limits.reasonBytes) }
+            writer.writeOptional(value.notReadyReason) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
         }
         writeField(1, value?.head) { $0.writeTaskID($1) }
     }
@@ -162,8 +162,8 @@ extension ByteWriter {
         writeVarint(value.changed)
         writeVarint(value.remaining)
         writeBool(value.isCommitted)
-        writeCoveredLedgers(1, value.covered)
-        writeField(2, value.rejected, unless: 0) { $0.writeVarint($1) }
+        writeCoveredLedgers(fieldNumber: 1, value.covered)
+        writeField(2, value.rejected, unlessEqualTo: 0) { $0.writeVarint($1) }
     }
 }
 
@@ -177,7 +177,7 @@ extension ByteReader {
                 cause: try reader.readWaitCause(),
                 notReadyReason: try reader.readOptionalString(upTo: Limits.reasonBytes, "reason"))
         }
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
             let head = try reader.readTaskID()
             inspection?.head = head
@@ -198,7 +198,7 @@ extension ByteReader {
         case 7: .fence(until: try readOptionalInstant())
         case 8: .ownerPaused
         case 14: .queuePaused
-        case 13: .queueLimited(try readCreditShortage(orNone: false) ?? .learning)
+        case 13: .queueLimited(try readCreditShortage(allowingNone: false) ?? .learning)
         case 15: .breakerOpen(try readOptionalInstant().map { .open(until: $0) } ?? .halfOpen)
         case 16: .typeLimited
         case 9: .awaitingIsolation
@@ -251,7 +251,7 @@ extension ByteReader {
     public mutating func readDeadLetterChangeReply() throws(WireError) -> DeadLetterChangeReply {
         var reply = DeadLetterChangeReply(
             changed: try readVarint(), remaining: try readVarint(), isCommitted: try readBool())
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1: reply.covered = try reader.readCoveredLedgers()
             case 2: reply.rejected = try reader.readVarint()

@@ -11,12 +11,12 @@ extension ByteWriter {
         writeDuration(worker.sinceLastContact)
         writeBool(worker.isNameShared)
         for text in [worker.info.host, worker.info.app, worker.info.library] {
-            writeOptional(text) { $0.writeTruncatedString($1, upTo: Limits.workerInfoBytes) }
+            writeOptional(text) { $0.writeTruncatedString($1, maxBytes: Limits.workerInfoBytes) }
         }
         for number in [worker.info.process, worker.info.slots, worker.info.stuck] {
             writeOptional(number) { $0.writeVarint(UInt64($1)) }
         }
-        endFields()
+        writeEndOfFields()
     }
 
     mutating func writeWorkerLeaseSummary(_ summary: WorkerLeaseSummary) {
@@ -27,7 +27,7 @@ extension ByteWriter {
             writer.writeString(run.taskType)
             writer.writeTimestamp(run.since)
         }
-        endFields()
+        writeEndOfFields()
     }
 }
 
@@ -53,8 +53,8 @@ extension ByteReader {
         try readOptionalString(upTo: Limits.workerInfoBytes, "card")
     }
 
-    private mutating func readNames(upTo limit: Int, _ field: String) throws(WireError) -> [String] {
-        try readArray(upTo: limit, field) { reader throws(WireError) in
+    private mutating func readNames(upTo limit: Int, _ fieldName: String) throws(WireError) -> [String] {
+        try readArray(upTo: limit, fieldName) { reader throws(WireError) in
             try reader.readString(upTo: Limits.nameBytes, "name")
         }
     }
@@ -79,6 +79,6 @@ extension Limits {
     public static let reportedWorkerTypes = 100
     /// The maximum number of leased tasks that are listed for one worker.
     public static let reportedWorkerRuns = 10
-    /// The maximum size of all of a node's workers in one message.
+    /// The maximum total size of the worker snapshots in one message, in bytes.
     public static let reportedWorkerBytes = 1 << 20
 }

@@ -1,9 +1,9 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes unique keys, waits and groups, which Apus 1.1 cannot read. Nodes write these values only if the view's
-// feature level allows it. The task fields are nevertheless marked essential, because a node that skipped them would
-// start a task too early or twice.
+// Encodes unique keys, waits and step groups, which Apus 1.1 cannot read. Nodes write these values only if the view's
+// feature level allows it. The task fields are also marked essential (a decoder must not skip them), because a node
+// that ignored them would start a task too early or twice.
 
 extension ByteWriter {
     mutating func writeExtendedFields(of spec: TaskSpec) {
@@ -17,7 +17,7 @@ extension ByteWriter {
         guard spec.workflow != nil || !spec.dependencies.isEmpty else { return }
         writeField(22, spec.addedBy) { $0.writeTaskID($1) }
         writeField(23, spec.saga) { $0.writeUInt8($1.rawValue) }
-        writeField(24, spec.signalParents, unless: []) { $0.writeSignalParents($1) }
+        writeField(24, spec.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
     }
 
     private mutating func writeSignalParents(_ values: [SignalParent]) {
@@ -50,12 +50,12 @@ extension ByteWriter {
     }
 
     mutating func writeRareFields(of record: TaskRecord) {
-        writeField(28, record.awaited, unless: []) { $0.writeAwaitedTasks($1) }
-        writeField(29, record.awaitsAny, unless: false) { $0.writeBool($1) }
-        writeField(30, record.hasGroupWaitEnded, unless: false) { $0.writeBool($1) }
-        writeField(31, record.isRestartingSteps, unless: false) { $0.writeBool($1) }
-        writeField(32, record.stepCount, unless: 0) { $0.writeVarint(UInt64($1)) }
-        writeField(33, record.groups, unless: []) { writer, groups in
+        writeField(28, record.awaited, unlessEqualTo: []) { $0.writeAwaitedTasks($1) }
+        writeField(29, record.awaitsAny, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(30, record.hasGroupWaitEnded, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(31, record.isRestartingSteps, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(32, record.stepCount, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(33, record.groups, unlessEqualTo: []) { writer, groups in
             writer.writeArray(groups) { writer, group in
                 writer.writeString(group.name)
                 for count in [group.waiting, group.running, group.completed, group.failed, group.cancelled] {
@@ -64,7 +64,7 @@ extension ByteWriter {
             }
         }
         writeField(34, record.responseWindow) { $0.writeVarint($1) }
-        writeField(35, record.hasResolvedSignals, unless: false) { $0.writeBool($1) }
+        writeField(35, record.hasResolvedSignals, unlessEqualTo: false) { $0.writeBool($1) }
     }
 
     mutating func writeAwaitedTasks(_ values: [Awaited]) {
@@ -81,7 +81,7 @@ extension ByteWriter {
         writeAwaitedTasks(value.awaited)
         writeBool(value.isAny)
         writeOptional(value.checkpoint) { $0.writeByteString($1) }
-        endFields()
+        writeEndOfFields()
     }
 
     mutating func writeAmendment(_ value: Amendment) {
@@ -99,12 +99,12 @@ extension ByteWriter {
             writer.writeInstant(expiry.at)
             writer.writeVarint(expiry.afterSubmission)
         }
-        writeField(6, value.staleParents, unless: []) { $0.writeArray($1) { $0.writeTaskID($1) } }
+        writeField(6, value.staleParents, unlessEqualTo: []) { $0.writeArray($1) { $0.writeTaskID($1) } }
         writeField(7, value.binding) { $0.writeKeyBinding($1) }
-        writeField(8, value.removesExpiry, unless: false) { $0.writeBool($1) }
+        writeField(8, value.removesExpiry, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(9, value.resultTTL) { $0.writeVarint($1) }
-        writeField(10, value.signalParents, unless: []) { $0.writeSignalParents($1) }
-        endFields()
+        writeField(10, value.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
+        writeEndOfFields()
     }
 
     public mutating func writeParentPage(_ value: ParentPage?) {
@@ -120,7 +120,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    mutating func readExtendedField(_ number: UInt64, of spec: inout TaskSpec) throws(WireError) -> Bool {
+    mutating func readExtendedFieldIfKnown(number: UInt64, into spec: inout TaskSpec) throws(WireError) -> Bool {
         switch number {
         case 17: spec.unique = try readUniqueness()
         case 18: spec.group = try readString(upTo: Limits.nameBytes, "group")
@@ -174,7 +174,7 @@ extension ByteReader {
             group: group, onFailure: policy, timeoutMilliseconds: try readOptionalPeriodMilliseconds("join timeout"))
     }
 
-    mutating func readRareField(_ number: UInt64, of record: inout TaskRecord) throws(WireError) -> Bool {
+    mutating func readRareFieldIfKnown(number: UInt64, into record: inout TaskRecord) throws(WireError) -> Bool {
         switch number {
         case 28: record.awaited = try readAwaitedTasks()
         case 29: record.awaitsAny = try readBool()

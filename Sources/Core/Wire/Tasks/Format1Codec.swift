@@ -9,10 +9,10 @@ extension ByteReader {
         var spec = TaskSpec(
             type: try readTaskType(), payload: try readByteString(upTo: Limits.payloadBytes, "payload"),
             priority: try readPriority(), queue: try readTaskQueueName(), retry: try readRetryPolicy(),
-            timeout: try readTimeout(),
+            timeout: try readTimeoutMilliseconds(),
             delay: try readPeriodMilliseconds("delay"),
             expiry: try readOptionalPeriodMilliseconds("expiry"),
-            delivery: try readDelivery(), resultTTL: try readPeriodMilliseconds("result TTL"),
+            delivery: try readDeliveryGuarantee(), resultTTL: try readPeriodMilliseconds("result TTL"),
             metadata: try readLabels())
         spec.fairnessKey = try readOptional { reader throws(WireError) in try reader.readFairnessKey() }
         spec.dependencies = try readDependencies()
@@ -23,8 +23,9 @@ extension ByteReader {
         return spec
     }
 
-    /// Reads the fields of a format 1 task record that follow its first four fields.
-    mutating func readFormat1Fields(of record: inout TaskRecord) throws(WireError) {
+    /// Reads the remaining fields of a task record in the Apus 1.0 format. The caller has already read the ID, spec,
+    /// status and enqueue time.
+    mutating func readFormat1Fields(into record: inout TaskRecord) throws(WireError) {
         record.due = try readOptionalInstant()
         record.expires = try readOptionalInstant()
         record.lease = try readOptional { reader throws(WireError) in try reader.readLease() }

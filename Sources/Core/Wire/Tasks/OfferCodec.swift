@@ -1,15 +1,16 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes the trailing fields of a worker's lease request and of its response. An owner that does not know these fields
-// leases its own next tasks, and sends no offers.
+// Encodes the trailing fields of a worker's lease request and its response, through which an owner previews (offers)
+// its next tasks and the worker's node chooses among them. An owner that does not know these fields leases its next
+// tasks in its own order, and sends no previews.
 
 extension ByteWriter {
     public mutating func writeLeaseRequestFields(_ request: WorkerLeaseRequest) {
-        writeField(1, request.preferredTasks, unless: []) { writer, tasks in
+        writeField(1, request.preferredTasks, unlessEqualTo: []) { writer, tasks in
             writer.writeArray(tasks) { $0.writeTaskID($1) }
         }
-        writeField(2, request.offerLimit, unless: 0) { $0.writeVarint(UInt64(max(0, $1))) }
+        writeField(2, request.offerLimit, unlessEqualTo: 0) { $0.writeVarint(UInt64(max(0, $1))) }
         writeField(3, request.sortKeyLimit) { $0.writeInstant($1) }
     }
 
@@ -27,18 +28,18 @@ extension ByteWriter {
         writeString(offer.type)
         writeString(offer.queue)
         writeString(offer.fairnessKey)
-        endFields()
+        writeEndOfFields()
     }
 }
 
 extension ByteReader {
-    public mutating func readLeaseRequestFields(of request: inout WorkerLeaseRequest) throws(WireError) {
+    public mutating func readLeaseRequestFields(into request: inout WorkerLeaseRequest) throws(WireError) {
         var (chosen, offers, bound): ([TaskID], Int, Instant?) = ([], 0, nil)
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1:
                 chosen = try reader.readTaskIDs(upTo: Limits.offers.upperBound, "chosen tasks")
-            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: `min` bounds the value.
+            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: `min` keeps the value within the range of `Int`.
             case 3: bound = try reader.readInstant()
             default: return false
             }
@@ -49,9 +50,9 @@ extension ByteReader {
         request.sortKeyLimit = bound
     }
 
-    public mutating func readWorkerGrantFields(of grant: inout WorkerGrant) throws(WireError) {
+    public mutating func readWorkerGrantFields(into grant: inout WorkerGrant) throws(WireError) {
         var found: Offers?
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
             var offers = Offers(isTruncated: try reader.readBool())
             offers.tasks = try reader.readArray(upTo: Limits.offers.upperBound, "offers") { reader throws(WireError) in

@@ -1,10 +1,11 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes inline and detached results, and the messages that transfer detached results between nodes.
+// Encodes task results, and the messages that transfer large (detached) results, which are stored as files outside the
+// ledger.
 
-/// A request that a node store one part of a detached result. Parts are sent in order, and the response to the last
-/// part confirms that the whole result is durable.
+/// A request that a node store one part of a large result as a file. Parts are sent in order, and the response to the
+/// last part confirms that the whole result is durable.
 public struct StoreResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var byteCount: UInt32
@@ -20,7 +21,7 @@ public struct StoreResultRequest: Hashable, Sendable {
     }
 }
 
-/// A request for one part of a detached result that a node stores.
+/// A request to read one part of a large result that the receiving node stores as a file.
 public struct FetchResultRequest: Hashable, Sendable {
     public var id: ResultID
     public var offset: UInt32
@@ -145,6 +146,6 @@ extension ByteReader {
 extension Limits {
     /// The maximum size of a result part in one message. Small parts avoid delaying other messages on the same link.
     public static let resultPartBytes = 256 << 10
-    /// The maximum number of detached results that one message can query.
+    /// The maximum number of result files that one message can query.
     public static let resultsPerRequest = 1000
 }

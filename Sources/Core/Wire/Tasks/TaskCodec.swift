@@ -18,17 +18,17 @@ extension ByteWriter {
     public mutating func writeTaskSpec(_ value: TaskSpec) {
         writeString(value.type)
         writeByteString(value.payload)
-        writeField(1, value.priority, unless: FieldDefaults.priority) { $0.writePriority($1) }
-        writeField(2, value.queue, unless: FieldDefaults.queue) { $0.writeString($1) }
-        writeField(3, value.retry, unless: FieldDefaults.retry) { $0.writeRetryPolicy($1) }
-        writeField(4, value.timeout, unless: FieldDefaults.timeout) { $0.writeVarint(UInt64($1)) }
-        writeField(5, value.delay, unless: 0) { $0.writeVarint($1) }
+        writeField(1, value.priority, unlessEqualTo: FieldDefaults.priority) { $0.writePriority($1) }
+        writeField(2, value.queue, unlessEqualTo: FieldDefaults.queue) { $0.writeString($1) }
+        writeField(3, value.retry, unlessEqualTo: FieldDefaults.retry) { $0.writeRetryPolicy($1) }
+        writeField(4, value.timeout, unlessEqualTo: FieldDefaults.timeout) { $0.writeVarint(UInt64($1)) }
+        writeField(5, value.delay, unlessEqualTo: 0) { $0.writeVarint($1) }
         writeField(6, value.expiry) { $0.writeVarint($1) }
-        writeField(7, value.delivery, unless: FieldDefaults.delivery) { $0.writeUInt8($1.rawValue) }
-        writeField(8, value.resultTTL, unless: FieldDefaults.resultTTL) { $0.writeVarint($1) }
-        writeField(9, value.metadata, unless: []) { $0.writeLabels($1) }
+        writeField(7, value.delivery, unlessEqualTo: FieldDefaults.delivery) { $0.writeUInt8($1.rawValue) }
+        writeField(8, value.resultTTL, unlessEqualTo: FieldDefaults.resultTTL) { $0.writeVarint($1) }
+        writeField(9, value.metadata, unlessEqualTo: []) { $0.writeLabels($1) }
         writeField(10, value.fairnessKey) { $0.writeString($1) }
-        writeField(11, value.dependencies, unless: .none) { $0.writeDependencies($1) }
+        writeField(11, value.dependencies, unlessEqualTo: .none) { $0.writeDependencies($1) }
         writeField(12, value.workflow) { $0.writeWorkflowPart($1) }
         writeField(13, value.idempotency) { $0.writeIdempotency($1) }
         writeField(14, value.orderingKey) { $0.writeString($1) }
@@ -36,7 +36,7 @@ extension ByteWriter {
         writeField(16, value.submittedBy) { $0.writeString($1) }
         writeExtendedFields(of: value)
         writeRaw(value.unknownFields)
-        endFields()
+        writeEndOfFields()
     }
 
     mutating func writeLabels(_ values: [TaskSpec.Label]) {
@@ -61,14 +61,14 @@ extension ByteWriter {
         } else {
             writeBool(value.isRetryable)
         }
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeTaskProgress(_ value: TaskProgress) {
         writeVarint(UInt64(value.thousandths))
         writeOptional(value.note) { $0.writeString($1) }
         writeTimestamp(value.at)
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeAcceptance(_ value: Acceptance) {
@@ -85,7 +85,7 @@ extension ByteWriter {
         writeTimestamp(value.at)
         writeBool(value.isStarted)
         writeField(1, value.workerLeaseMilliseconds) { $0.writeVarint(UInt64($1)) }
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeTaskRecord(_ value: TaskRecord) {
@@ -96,13 +96,13 @@ extension ByteWriter {
         writeField(1, value.due) { $0.writeInstant($1) }
         writeField(2, value.expires) { $0.writeInstant($1) }
         writeField(3, value.lease) { $0.writeLease($1) }
-        writeField(4, value.run, unless: 1) { $0.writeVarint(UInt64($1)) }
-        writeField(5, value.attempts, unless: 0) { $0.writeVarint(UInt64($1)) }
-        writeField(6, value.unstartedLeases, unless: 0) { $0.writeVarint(UInt64($1)) }
-        writeField(7, value.failures, unless: 0) { $0.writeVarint(UInt64($1)) }
-        writeField(8, value.interruptions, unless: 0) { $0.writeVarint(UInt64($1)) }
-        writeField(9, value.isCancelRequested, unless: false) { $0.writeBool($1) }
-        writeField(10, value.duplicatesDiscarded, unless: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(4, value.run, unlessEqualTo: 1) { $0.writeVarint(UInt64($1)) }
+        writeField(5, value.attempts, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(6, value.unstartedLeases, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(7, value.failures, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(8, value.interruptions, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(9, value.isCancelRequested, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(10, value.duplicatesDiscarded, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         writeField(11, value.startedAt) { $0.writeTimestamp($1) }
         writeField(12, value.worker) { $0.writeNodeName($1) }
         writeField(13, value.finishedAt) { $0.writeTimestamp($1) }
@@ -110,19 +110,19 @@ extension ByteWriter {
         writeField(15, value.failure) { $0.writeTaskFailure($1) }
         writeField(16, value.finalToken) { $0.writeFencingToken($1) }
         writeField(17, value.leasedAt) { $0.writeTimestamp($1) }
-        writeField(18, value.changes, unless: 0) { $0.writeVarint(UInt64($1)) }
-        writeField(19, value.parents, unless: []) { $0.writeParentOutcomes($1) }
+        writeField(18, value.changes, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(19, value.parents, unlessEqualTo: []) { $0.writeParentOutcomes($1) }
         writeField(20, value.failedBy) { $0.writeTaskID($1) }
-        writeField(21, value.history, unless: TaskHistory()) { $0.writeTaskHistory($1) }
-        writeField(22, value.ordinal, unless: 0) { $0.writeVarint($1) }
-        writeField(23, value.isBlockedByOrderingKey, unless: false) { $0.writeBool($1) }
-        writeField(24, value.hasCallbackDelivery, unless: false) { $0.writeBool($1) }
-        writeField(25, value.checkpoint, unless: []) { $0.writeByteString($1) }
+        writeField(21, value.history, unlessEqualTo: TaskHistory()) { $0.writeTaskHistory($1) }
+        writeField(22, value.ordinal, unlessEqualTo: 0) { $0.writeVarint($1) }
+        writeField(23, value.isBlockedByOrderingKey, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(24, value.hasCallbackDelivery, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(25, value.checkpoint, unlessEqualTo: []) { $0.writeByteString($1) }
         writeField(26, value.progress) { $0.writeTaskProgress($1) }
-        writeField(27, value.interruptionsBeforeProgress, unless: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(27, value.interruptionsBeforeProgress, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         if value.hasRareFields { writeRareFields(of: value) }
-        writeField(40, value.isBeingRestored, unless: false) { $0.writeBool($1) }
-        endFields()
+        writeField(40, value.isBeingRestored, unlessEqualTo: false) { $0.writeBool($1) }
+        writeEndOfFields()
     }
 }
 
@@ -133,8 +133,8 @@ extension ByteReader {
     }
 
     /// Reads an event count, which is limited so that incrementing it cannot overflow.
-    mutating func readCounter(_ field: String) throws(WireError) -> UInt32 {
-        UInt32(try readBoundedVarint(upTo: Limits.counterValue, field))
+    mutating func readCounter(_ fieldName: String) throws(WireError) -> UInt32 {
+        UInt32(try readBoundedVarint(upTo: Limits.counterValue, fieldName))
     }
 
     public mutating func readRetryPolicy() throws(WireError) -> RetryPolicy {
@@ -147,26 +147,26 @@ extension ByteReader {
     }
 
     public mutating func readTaskSpec() throws(WireError) -> TaskSpec {
-        var spec = try readUnnormalizedTaskSpec()
+        var spec = try readTaskSpecKeepingDuplicateParents()
         var none: [ParentOutcome?] = []
-        spec.dependencies.removeDuplicateParents(&none)
+        spec.dependencies.removeDuplicateParents(andTheirOutcomes: &none)
         return spec
     }
 
-    mutating func readTaskSpecs(upTo limit: Int, _ field: String) throws(WireError) -> [TaskSpec] {
-        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readTaskSpec() }
+    mutating func readTaskSpecs(upTo limit: Int, _ fieldName: String) throws(WireError) -> [TaskSpec] {
+        try readArray(upTo: limit, fieldName) { reader throws(WireError) in try reader.readTaskSpec() }
     }
 
     /// Reads a task specification without removing duplicate parents. The caller removes them together with the
     /// corresponding parent outcomes.
-    mutating func readUnnormalizedTaskSpec() throws(WireError) -> TaskSpec {
+    mutating func readTaskSpecKeepingDuplicateParents() throws(WireError) -> TaskSpec {
         guard format > Format.first else { return try readFormat1TaskSpec() }
         var spec = TaskSpec(
             type: try readTaskType(), payload: try readByteString(upTo: Limits.readablePayloadBytes, "payload"),
             priority: FieldDefaults.priority, queue: FieldDefaults.queue, retry: FieldDefaults.retry,
             timeout: FieldDefaults.timeout,
             delivery: FieldDefaults.delivery, resultTTL: FieldDefaults.resultTTL)
-        spec.unknownFields = try readFields(keeping: true) { reader, number throws(WireError) in
+        spec.unknownFields = try readFields(keepingUnknownFields: true) { reader, number throws(WireError) in
             #if DEBUG
             guard number <= EarlierVersion.taskFields else { return false }
             #endif
@@ -174,11 +174,11 @@ extension ByteReader {
             case 1: spec.priority = try reader.readPriority()
             case 2: spec.queue = try reader.readTaskQueueName()
             case 3: spec.retry = try reader.readRetryPolicy()
-            case 4: spec.timeout = try reader.readTimeout()
+            case 4: spec.timeout = try reader.readTimeoutMilliseconds()
             case 5: spec.delay = try reader.readPeriodMilliseconds("delay")
             // Clamps the expiry, because earlier releases added a schedule's jitter to it and could exceed one year.
             case 6: spec.expiry = min(try reader.readVarint(), Limits.horizonMilliseconds)
-            case 7: spec.delivery = try reader.readDelivery()
+            case 7: spec.delivery = try reader.readDeliveryGuarantee()
             case 8: spec.resultTTL = try reader.readPeriodMilliseconds("result TTL")
             case 9: spec.metadata = try reader.readLabels()
             case 10: spec.fairnessKey = try reader.readFairnessKey()
@@ -188,7 +188,7 @@ extension ByteReader {
             case 14: spec.orderingKey = try reader.readKey("ordering key")
             case 15: spec.callbackURL = try reader.readString(upTo: Limits.urlBytes, "callback URL")
             case 16: spec.submittedBy = try reader.readString(upTo: Limits.submitterBytes, "submitter")
-            default: return try reader.readExtendedField(number, of: &spec)
+            default: return try reader.readExtendedFieldIfKnown(number: number, into: &spec)
             }
             return true
         }
@@ -207,20 +207,20 @@ extension ByteReader {
         return queue
     }
 
-    mutating func readTimeout() throws(WireError) -> UInt32 {
+    mutating func readTimeoutMilliseconds() throws(WireError) -> UInt32 {
         UInt32(try readBoundedVarint(upTo: UInt64(Limits.timeoutSeconds) * 1000, "timeout"))
     }
 
     /// Reads a duration of at most one year in milliseconds, such as a task's delay or result TTL.
-    mutating func readPeriodMilliseconds(_ field: String) throws(WireError) -> UInt64 {
-        try readBoundedVarint(upTo: Limits.horizonMilliseconds, field)
+    mutating func readPeriodMilliseconds(_ fieldName: String) throws(WireError) -> UInt64 {
+        try readBoundedVarint(upTo: Limits.horizonMilliseconds, fieldName)
     }
 
-    mutating func readOptionalPeriodMilliseconds(_ field: String) throws(WireError) -> UInt64? {
-        try readBool() ? try readPeriodMilliseconds(field) : nil
+    mutating func readOptionalPeriodMilliseconds(_ fieldName: String) throws(WireError) -> UInt64? {
+        try readBool() ? try readPeriodMilliseconds(fieldName) : nil
     }
 
-    mutating func readDelivery() throws(WireError) -> TaskSpec.Delivery {
+    mutating func readDeliveryGuarantee() throws(WireError) -> TaskSpec.Delivery {
         guard let delivery = TaskSpec.Delivery(rawValue: try readUInt8()) else { throw .invalid("delivery") }
         return delivery
     }
@@ -298,13 +298,15 @@ extension ByteReader {
 
     /// Reads a task record, and rejects a record that no sequence of events could produce.
     public mutating func readTaskRecord() throws(WireError) -> TaskRecord {
-        let (id, spec) = (try readTaskID(), try readUnnormalizedTaskSpec())
+        let (id, spec) = (try readTaskID(), try readTaskSpecKeepingDuplicateParents())
         guard let status = TaskStatus(rawValue: try readUInt8()) else { throw .invalid("status") }
         var record = TaskRecord(id: id, spec: spec, status: status, enqueuedAt: try readInstant())
         if format > Format.first {
-            try readFields { reader, number throws(WireError) in try reader.readRecordField(number, of: &record) }
+            try readFields { reader, number throws(WireError) in
+                try reader.readRecordFieldIfKnown(number: number, into: &record)
+            }
         } else {
-            try readFormat1Fields(of: &record)
+            try readFormat1Fields(into: &record)
         }
         record.removeDuplicateParents()
         guard record.isPlausible else { throw .invalid("task record") }
@@ -315,11 +317,13 @@ extension ByteReader {
         try readBool() ? try readTaskRecord() : nil
     }
 
-    mutating func readTaskRecords(upTo limit: Int, _ field: String) throws(WireError) -> [TaskRecord] {
-        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readTaskRecord() }
+    mutating func readTaskRecords(upTo limit: Int, _ fieldName: String) throws(WireError) -> [TaskRecord] {
+        try readArray(upTo: limit, fieldName) { reader throws(WireError) in try reader.readTaskRecord() }
     }
 
-    private mutating func readRecordField(_ number: UInt64, of record: inout TaskRecord) throws(WireError) -> Bool {
+    private mutating func readRecordFieldIfKnown(number: UInt64, into record: inout TaskRecord) throws(WireError)
+        -> Bool
+    {
         switch number {
         case 1: record.due = try readInstant()
         case 2: record.expires = try readInstant()
@@ -349,7 +353,7 @@ extension ByteReader {
         case 25: record.checkpoint = try readCheckpoint()
         case 26: record.progress = try readTaskProgress()
         case 27: record.interruptionsBeforeProgress = try readCounter("excused interruptions")
-        default: return try readRareField(number, of: &record)
+        default: return try readRareFieldIfKnown(number: number, into: &record)
         }
         return true
     }
@@ -366,8 +370,8 @@ extension ByteReader {
     }
 }
 
-/// The values that missing task fields decode as. These values are part of the format, and must not follow changes to
-/// the defaults for new tasks.
+/// The values that a decoder assumes for omitted task fields. These values are part of the wire format, and must stay
+/// the same even if the defaults for new tasks change.
 private enum FieldDefaults {
     static let priority = Priority.normal
     static let queue = "default"

@@ -42,7 +42,7 @@ extension ByteWriter {
         writeOptional(value.leasedAt) { $0.writeTimestamp($1) }
         writeOptional(value.startedAt) { $0.writeTimestamp($1) }
         writeOptional(value.due) { $0.writeInstant($1) }
-        endFields()
+        writeEndOfFields()
     }
 }
 

@@ -9,7 +9,7 @@ public struct WorkflowExtensionRequest: Hashable, Sendable {
     /// The ID of each task in `specs`.
     public var ids: [TaskID]
     public var specs: [TaskSpec]
-    /// Whether this request is the last part of the extension. See `TaskOwner.extendWorkflow`.
+    /// Whether this request is the last of several that add steps to the workflow. See `TaskOwner.extendWorkflow`.
     public var isLastPart = false
 
     public init(workflow: TaskID, ids: [TaskID], specs: [TaskSpec]) {
@@ -27,7 +27,7 @@ extension ByteWriter {
         writePriority(value.priority)
         writeRetryPolicy(value.retry)
         writeVarint(UInt64(value.timeout))
-        endFields()
+        writeEndOfFields()
     }
 
     mutating func writeWorkflowPart(_ value: WorkflowPart) {
@@ -56,10 +56,10 @@ extension ByteWriter {
         writeTaskID(value.workflow)
         writeArray(value.ids) { $0.writeTaskID($1) }
         writeArray(value.specs) { $0.writeTaskSpec($1) }
-        writeField(1, value.isLastPart, unless: false) { $0.writeBool($1) }
+        writeField(1, value.isLastPart, unlessEqualTo: false) { $0.writeBool($1) }
     }
 
-    /// Writes the records of a workflow and its tasks.
+    /// Writes the records of a workflow and its tasks, or a marker for nil if the records are unavailable.
     public mutating func writeWorkflowRecords(_ records: [TaskRecord]?) {
         writeOptional(records) { $0.writeArray($1) { $0.writeTaskRecord($1) } }
     }
@@ -70,12 +70,12 @@ extension ByteReader {
         let followUp = FollowUp(
             type: try readTaskType(), payload: try readByteString(upTo: Limits.payloadBytes, "payload"),
             queue: try readTaskQueueName(),
-            priority: try readPriority(), retry: try readRetryPolicy(), timeout: try readTimeout())
+            priority: try readPriority(), retry: try readRetryPolicy(), timeout: try readTimeoutMilliseconds())
         try skipFields()
         return followUp
     }
 
-    private mutating func readCallbackEvent() throws(WireError) -> WorkflowPlan.Occasion {
+    private mutating func readCallbackOccasion() throws(WireError) -> WorkflowPlan.Occasion {
         guard let occasion = WorkflowPlan.Occasion(rawValue: try readUInt8()) else { throw .invalid("occasion") }
         return occasion
     }
@@ -91,11 +91,11 @@ extension ByteReader {
                     stopsOnFailure: try readBool(),
                     callbacks: try readArray(upTo: WorkflowPlan.Occasion.allCases.count, "callbacks") {
                         reader throws(WireError) in
-                        WorkflowPlan.Callback(try reader.readCallbackEvent(), try reader.readFollowUp())
+                        WorkflowPlan.Callback(try reader.readCallbackOccasion(), try reader.readFollowUp())
                     }))
         case 2: role = .step
         case 3: role = .compensation(try readTaskID())
-        case 4: role = .callback(try readCallbackEvent())
+        case 4: role = .callback(try readCallbackOccasion())
         default: throw .invalid("role in a workflow")
         }
         return WorkflowPart(
@@ -121,7 +121,7 @@ extension ByteReader {
             workflow: try readTaskID(),
             ids: try readTaskIDs(upTo: Limits.workflowTasks, "ids"),
             specs: try readTaskSpecs(upTo: Limits.workflowTasks, "tasks of a workflow"))
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             if number == 1 { request.isLastPart = try reader.readBool() }
             return number == 1
         }
@@ -134,7 +134,7 @@ extension ByteReader {
         return request
     }
 
-    public mutating func readExtensionDecision() throws(WireError) -> ExtensionDecision {
+    public mutating func readWorkflowExtensionDecision() throws(WireError) -> ExtensionDecision {
         guard let decision = ExtensionDecision(rawValue: try readUInt8()) else { throw .invalid("decision") }
         return decision
     }

@@ -1,8 +1,8 @@
 import ApusPrimitives
 import ApusViews
 
-// Encodes API tokens. Any new field that restricts a token must be essential, because a node that skipped the field
-// would grant more access.
+// Encodes API tokens. Any new field that restricts a token must be marked essential, so that older decoders reject it.
+// A node that skipped such a field would grant too much access.
 
 extension ByteWriter {
     mutating func writeAPITokenSettings(_ value: APITokenSettings) {
@@ -14,7 +14,7 @@ extension ByteWriter {
         writeArray(value.types) { $0.writeString($1) }
         writeOptional(value.rate) { $0.writeVarint(UInt64($1)) }
         writeOptional(value.expiresAt) { $0.writeTimestamp($1) }
-        endFields()
+        writeEndOfFields()
     }
 }
 

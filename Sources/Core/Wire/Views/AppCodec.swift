@@ -11,14 +11,14 @@ extension ByteWriter {
             writer.writeString(schedule.name)
             writer.writeUInt64(schedule.version)
         }
-        endFields()
+        writeEndOfFields()
     }
 
     mutating func writeAppDeclaration(_ value: AppDeclaration) {
         writeString(value.name)
         writeDeclaredTypesAndQueues(value.types, value.queues)
         writeArray(value.schedules) { $0.writeScheduleSettings($1) }
-        endFields()
+        writeEndOfFields()
     }
 
     private mutating func writeDeclaredTypesAndQueues(_ types: [AppSettings.TaskType], _ queues: [AppSettings.Queue]) {

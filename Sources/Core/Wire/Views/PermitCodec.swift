@@ -21,7 +21,7 @@ extension ByteWriter {
             writeUInt8(3)
             writeVarint(newest)
         }
-        if value.supportsSuccession { writeField(1) { _ in } }  // Dropped: no error; the field is empty.
+        if value.supportsSuccession { writeField(1) { _ in } }  // Dropped: no error is dropped; the closure ignores its writer because the field is empty.
         writeField(2, value.time) { $0.writeTimestamp($1) }
     }
 }
@@ -35,7 +35,7 @@ extension ByteReader {
     public mutating func readPermitReply() throws(WireError) -> PermitReply {
         var reply = PermitReply(
             number: try readVarint(), disk: StoreID(try readUInt64()), verdict: try readPermitVerdict())
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1: reply.supportsSuccession = true
             case 2: reply.time = try reader.readTimestamp()

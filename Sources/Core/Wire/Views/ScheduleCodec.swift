@@ -2,8 +2,8 @@ public import ApusPrimitives
 public import ApusTaskLedger
 import ApusViews
 
-// Encodes schedule settings, and the schedule status that home nodes report. A schedule takes about 40 bytes, plus its
-// name, cron expression and task.
+// Encodes schedule settings, and the status that the node that fires a schedule reports. A schedule takes about 40
+// bytes, plus its name, cron expression and task.
 
 extension TaskSpec {
     /// The task in the wire encoding that `ScheduleSettings.task` stores.
@@ -18,17 +18,18 @@ extension TaskSpec {
     fileprivate init(encoded bytes: [UInt8], format: UInt16) throws(WireError) {
         var reader = ByteReader(bytes[...], now: .zero, format: format)
         self = try reader.readTaskSpec()
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
     }
 }
 
-/// The status of a schedule, as reported by its home node.
+/// The status of a schedule, as reported by the node that fires it.
 public struct ScheduleStatus: Hashable, Sendable {
     public var name: String
     public var version: UInt64
     /// The most recent firings, newest last. At most `Limits.recentFirings`.
     public var recent: [FiringRecord]
-    /// The reason why the next firing is late or cannot be computed, at most `Limits.scheduleProblemBytes`.
+    /// The reason why the next firing is late or cannot be computed, at most `Limits.scheduleProblemBytes` long. Nil if
+    /// there is no problem.
     public var problem: String?
 
     public init(name: String, version: UInt64, recent: [FiringRecord], problem: String?) {
@@ -60,7 +61,7 @@ extension ByteWriter {
         writeVarint(value.version)
         writeTimestamp(value.since)
         writeTimestamp(value.createdAt)
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeScheduleName(_ value: String?) { writeOptional(value) { $0.writeString($1) } }
@@ -68,8 +69,8 @@ extension ByteWriter {
     /// Writes schedule statuses, which must be the last value of their message.
     public mutating func writeScheduleStatuses(_ values: [ScheduleStatus]) {
         writeArray(values) { $0.writeScheduleStatus($1) }
-        // Missed firings are a separate field, because earlier releases do not know that outcome.
-        writeField(1, values.map { $0.recent.filter(\.isMissed).map(\.time) }, unless: values.map { _ in [] }) {
+        // Missed firings are written as a separate field, because earlier releases cannot decode the `missed` outcome.
+        writeField(1, values.map { $0.recent.filter(\.isMissed).map(\.time) }, unlessEqualTo: values.map { _ in [] }) {
             $0.writeArray($1) { $0.writeArray($1) { $0.writeTimestamp($1) } }
         }
     }
@@ -89,7 +90,7 @@ extension ByteWriter {
                 writer.writeTaskID(id)
             }
         }
-        writeOptional(value.problem) { $0.writeTruncatedString($1, upTo: Limits.scheduleProblemBytes) }
+        writeOptional(value.problem) { $0.writeTruncatedString($1, maxBytes: Limits.scheduleProblemBytes) }
     }
 }
 
@@ -133,7 +134,7 @@ extension ByteReader {
         var statuses = try readArray(upTo: Limits.schedules, "schedules") { reader throws(WireError) in
             try reader.readScheduleStatus()
         }
-        try readFields(isLast: true) { reader, number throws(WireError) in
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             guard number == 1 else { return false }
             let missed = try reader.readArray(upTo: statuses.count, "missed firings") { reader throws(WireError) in
                 try reader.readArray(upTo: Limits.recentFirings, "missed firings") { reader throws(WireError) in

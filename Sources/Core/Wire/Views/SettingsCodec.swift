@@ -13,24 +13,27 @@ extension ByteWriter {
             writer.writeUInt64(change.id)
             writer.writeUInt8(change.rejection?.rawValue ?? 0)
         }
-        writeField(1, value.types, unless: []) { writer, types in writer.writeArray(types) { $0.writeTypeSettings($1) }
+        writeField(1, value.types, unlessEqualTo: []) { writer, types in
+            writer.writeArray(types) { $0.writeTypeSettings($1) }
         }
-        // Essential, because a node that skipped the apps would omit them from the next view.
+        // Decoders must not skip this field, because a node that ignored the apps would omit them from the next view.
         if !value.apps.isEmpty {
             writeField(2, isEssential: true) { $0.writeArray(value.apps) { $0.writeAppSettings($1) } }
         }
-        // Essential, because a node that skipped the tokens would accept unauthenticated clients.
+        // Decoders must not skip this field, because a node that ignored the tokens would accept unauthenticated
+        // clients.
         if value.usesTokens {
             writeField(3, isEssential: true) { writer in
                 writer.writeBool(value.requiresTokens)
                 writer.writeArray(value.tokens) { $0.writeAPITokenSettings($1) }
             }
         }
-        // Essential, because a node that skipped this flag would accept unauthenticated peers.
+        // Decoders must not skip this field, because a node that ignored the flag would accept unauthenticated peers.
         if value.requiresClusterKey { writeField(4, isEssential: true) { $0.writeBool(true) } }
-        // Essential, because a node that does not know the feature level cannot read the ledgers.
+        // Decoders must not skip this field, because a node that does not know the feature level cannot read the
+        // ledgers.
         if value.featureLevel > 0 { writeField(5, isEssential: true) { $0.writeVarint(value.featureLevel) } }
-        endFields()
+        writeEndOfFields()
     }
 
     private mutating func writeTypeSettings(_ value: TypeSettings) {
@@ -38,7 +41,7 @@ extension ByteWriter {
         writeField(1, value.endpoint) { $0.writeString($1) }
         writeField(2, value.concurrency) { $0.writeVarint(UInt64($1)) }
         writeField(3, value.breaker) { $0.writeBreaker($1) }
-        endFields()
+        writeEndOfFields()
     }
 
     private mutating func writeBreaker(_ value: TypeSettings.Breaker) {
@@ -64,7 +67,7 @@ extension ByteWriter {
         writeString(value.name)
         writeString(value.pattern.text)
         writeByteString(value.task)
-        endFields()
+        writeEndOfFields()
     }
 
     private mutating func writeQueueSettings(_ value: QueueSettings) {
@@ -78,7 +81,7 @@ extension ByteWriter {
         writeVarint(UInt64(value.weight))
         writeOptional(value.rate) { $0.writeVarint(UInt64($1)) }
         writeOptional(value.concurrency) { $0.writeVarint(UInt64($1)) }
-        endFields()
+        writeEndOfFields()
     }
 
     public mutating func writeSettingsChange(_ value: SettingsChange) {
@@ -308,23 +311,23 @@ extension ByteReader {
         }
     }
 
-    mutating func readQueueFields(upTo limit: Int, _ field: String) throws(WireError) -> [QueueField] {
-        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readQueueField() }
+    mutating func readQueueFields(upTo limit: Int, _ fieldName: String) throws(WireError) -> [QueueField] {
+        try readArray(upTo: limit, fieldName) { reader throws(WireError) in try reader.readQueueField() }
     }
 
     private mutating func readQueueName() throws(WireError) -> String { try readSettingName("queue") }
 
-    mutating func readSettingName(_ what: String) throws(WireError) -> String {
-        let name = try readString(upTo: Limits.nameBytes, what)
-        guard NodeName.isValid(name) else { throw .invalid(what) }
+    mutating func readSettingName(_ fieldName: String) throws(WireError) -> String {
+        let name = try readString(upTo: Limits.nameBytes, fieldName)
+        guard NodeName.isValid(name) else { throw .invalid(fieldName) }
         return name
     }
 
     private mutating func readOptionalNumber<Value: FixedWidthInteger & UnsignedInteger>(
-        _ field: String
+        _ fieldName: String
     ) throws(WireError) -> Value? {
         try readOptional { (reader) throws(WireError) in
-            Value(try reader.readBoundedVarint(upTo: UInt64(Value.max), field))
+            Value(try reader.readBoundedVarint(upTo: UInt64(Value.max), fieldName))
         }
     }
 

@@ -19,7 +19,7 @@ extension ByteWriter {
             writer.writeNodeID(member.id)
             writer.writeMemberProfile(member.profile)
             writer.writeBool(member.isDraining)
-            writer.endFields()
+            writer.writeEndOfFields()
         }
         writeArray(value.voters) { $0.writeStoreHolder($1) }
         writeArray(value.ledgers) { writer, ledger in
@@ -28,7 +28,7 @@ extension ByteWriter {
             writer.writeStoreHolder(ledger.primary)
             writer.writeArray(ledger.backups) { $0.writeStoreHolder($1) }
             writer.writeStoreHolder(ledger.founder)
-            writer.endFields()
+            writer.writeEndOfFields()
         }
         writeLedgerID(value.nextLedger)
         writeArray(value.shards) { $0.writeLedgerID($1) }
@@ -41,8 +41,8 @@ extension ByteWriter {
         }
         writeArray(value.exits) { $0.writeNodeID($1) }
         writeOptional(value.tieMarker) { $0.writeUInt64($1) }
-        writeField(1, value.retired.counts, unless: TaskCounts()) { $0.writeTaskCounts($1) }
-        endFields()
+        writeField(1, value.retired.counts, unlessEqualTo: TaskCounts()) { $0.writeTaskCounts($1) }
+        writeEndOfFields()
     }
 
     public mutating func writeBallot(_ value: Ballot) {
@@ -91,14 +91,14 @@ extension ByteReader {
         StoreHolder(name: try readNodeName(), store: StoreID(try readUInt64()))
     }
 
-    mutating func readStoreHolders(upTo limit: Int, _ field: String) throws(WireError) -> [StoreHolder] {
-        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readStoreHolder() }
+    mutating func readStoreHolders(upTo limit: Int, _ fieldName: String) throws(WireError) -> [StoreHolder] {
+        try readArray(upTo: limit, fieldName) { reader throws(WireError) in try reader.readStoreHolder() }
     }
 
     public mutating func readLedgerID() throws(WireError) -> LedgerID { LedgerID(try readVarint32("ledger")) }
 
-    mutating func readLedgerIDs(upTo limit: Int, _ field: String) throws(WireError) -> [LedgerID] {
-        try readArray(upTo: limit, field) { reader throws(WireError) in try reader.readLedgerID() }
+    mutating func readLedgerIDs(upTo limit: Int, _ fieldName: String) throws(WireError) -> [LedgerID] {
+        try readArray(upTo: limit, fieldName) { reader throws(WireError) in try reader.readLedgerID() }
     }
 
     /// Reads a view, and rejects a view that violates its invariants.
@@ -205,7 +205,8 @@ extension ViewMessage.Body {
         }
     }
 
-    /// Returns whether the view in the body, if any, has this number or could be a forced view that takes its place.
+    /// Returns whether the view that this body carries, if any, matches the message's view number. A decided view must
+    /// have exactly that number. A proposed or accepted view may have a higher number, because it may be a forced view.
     fileprivate func isConsistent(withViewNumber number: UInt64) -> Bool {
         switch self {
         case .decided(let view): view.number == number

@@ -35,7 +35,7 @@ extension VoterRecord {
     private static let headerBytes = 13
     private static let checksumBytes = 8
 
-    public func fileBytes() -> [UInt8] {
+    public func encodedFileContents() -> [UInt8] {
         var writer = ByteWriter()
         for byte in Self.magic { writer.writeUInt8(byte) }
         writer.writeUInt8(UInt8(Format.current))
@@ -45,8 +45,8 @@ extension VoterRecord {
         writer.writeOptional(view) { $0.writeView($1) }
         writer.writeOptional(promised) { $0.writeBallot($1) }
         writer.writeOptional(accepted) { $0.writeAcceptedView($1) }
-        writer.patch(uint32: UInt32(writer.bytes.count - Self.headerBytes), at: lengthAt)
-        writer.writeUInt64(Self.checksum(writer.bytes[...]))
+        writer.overwriteUInt32(UInt32(writer.bytes.count - Self.headerBytes), atOffset: lengthAt)
+        writer.writeUInt64(Self.checksum(of: writer.bytes[...]))
         return writer.bytes
     }
 
@@ -62,7 +62,7 @@ extension VoterRecord {
         let length = Self.decodeBigEndian(bytes[(Self.magic.count + 1)..<Self.headerBytes])
         let expected = Self.headerBytes + Int(truncatingIfNeeded: length) + Self.checksumBytes
         guard bytes.count == expected else { throw .torn(expectedBytes: expected, foundBytes: bytes.count) }
-        guard Self.decodeBigEndian(bytes[contentEnd...]) == Self.checksum(bytes[..<contentEnd]) else {
+        guard Self.decodeBigEndian(bytes[contentEnd...]) == Self.checksum(of: bytes[..<contentEnd]) else {
             throw .wrongChecksum
         }
         do throws(WireError) {
@@ -72,7 +72,7 @@ extension VoterRecord {
                 view: try reader.readOptional { (reader) throws(WireError) in try reader.readView() },
                 promised: try reader.readOptional { (reader) throws(WireError) in try reader.readBallot() },
                 accepted: try reader.readOptionalAcceptedView())
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
         } catch {
             throw .invalid("\(error)")
         }
@@ -82,7 +82,7 @@ extension VoterRecord {
         bytes.reduce(0) { $0 << 8 | UInt64($1) }
     }
 
-    private static func checksum(_ bytes: ArraySlice<UInt8>) -> UInt64 {
+    private static func checksum(of bytes: ArraySlice<UInt8>) -> UInt64 {
         bytes.reduce(0xCBF2_9CE4_8422_2325) { ($0 ^ UInt64($1)) &* 0x0000_0100_0000_01B3 }
     }
 }

@@ -8,18 +8,18 @@ public final class DirectoryLock: Sendable {
     private let descriptor: Int32
     private let releaseOnce = Once()
 
-    /// Acquires the lock. Throws `Conflict` if the directory is already locked, or `SystemError` if it cannot be used
-    /// at all.
+    /// Acquires the lock. Throws `Conflict` if the directory is already locked, or `SystemError` if the lock file
+    /// cannot be opened, locked or written.
     public init(_ directory: String) throws {
         let path = directory + "/" + Self.fileName
-        descriptor = try DurableFile.open(path, O_RDWR | O_CREAT | O_CLOEXEC)
+        descriptor = try DurableFile.openDescriptor(at: path, flags: O_RDWR | O_CREAT | O_CLOEXEC)
         do {
             guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
                 let code = errno
                 guard code == EWOULDBLOCK else { throw SystemError(operation: "lock \(path)", code: code) }
-                throw Conflict(directory: directory, holderPID: Self.readHolderPID(path))
+                throw Conflict(directory: directory, holderPID: Self.readHolderPID(fromLockFile: path))
             }
-            try DurableFile.checkedSystemCall("write \(path)") { ftruncate(descriptor, 0) }
+            try DurableFile.runSystemCallOrThrow("write \(path)") { ftruncate(descriptor, 0) }
             try DurableFile.write(Array("\(getpid())\n".utf8), to: descriptor, path: path)
         } catch {
             close(descriptor)
@@ -30,7 +30,7 @@ public final class DirectoryLock: Sendable {
     deinit { release() }
 
     /// Releases the lock. Idempotent.
-    public func release() { if releaseOnce.claim() { close(descriptor) } }
+    public func release() { if releaseOnce.tryClaim() { close(descriptor) } }
 
     /// The directory is locked by another process, or by another lock in this process.
     public struct Conflict: Error, Hashable, Sendable, CustomStringConvertible {
@@ -45,8 +45,8 @@ public final class DirectoryLock: Sendable {
         }
     }
 
-    private static func readHolderPID(_ path: String) -> Int32? {
-        // Dropped: the conflict can be reported without the holder's process ID.
+    private static func readHolderPID(fromLockFile path: String) -> Int32? {
+        // Dropped: a read error, because the conflict can be reported without the holder's process ID.
         guard let bytes = try? DurableFile.read(path, upTo: 32) else { return nil }
         return Int32(String(decoding: bytes.prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self))
     }

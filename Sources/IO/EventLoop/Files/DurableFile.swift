@@ -16,51 +16,54 @@ public enum DurableFile {
     ///
     /// - Parameter reservesSpace: Keeps the old file and its disk space under the temporary name, so that the next
     ///   replacement succeeds even on a full disk.
-    public static func replace(_ path: String, with bytes: [UInt8], reservesSpace: Bool = false) throws(SystemError) {
+    public static func replaceFile(at path: String, with bytes: [UInt8], reservesSpace: Bool = false)
+        throws(SystemError)
+    {
         let temporary = path + temporarySuffix
-        let descriptor = try open(temporary, O_WRONLY | O_CREAT | (reservesSpace ? 0 : O_TRUNC) | O_CLOEXEC)
+        let descriptor = try openDescriptor(
+            at: temporary, flags: O_WRONLY | O_CREAT | (reservesSpace ? 0 : O_TRUNC) | O_CLOEXEC)
         do throws(SystemError) {
             do throws(SystemError) {
                 try write(bytes, to: descriptor, path: temporary)
                 if reservesSpace {
                     try truncateIfLonger(descriptor, to: bytes.count, path: temporary)
                     // A failed reservation is harmless, because the current content is already written.
-                    _ = reserveSpace(max(reservedBytes, 2 * bytes.count), for: descriptor)
+                    _ = reserveSpace(bytes: max(reservedBytes, 2 * bytes.count), for: descriptor)
                 }
-                try checkedSystemCall("sync \(temporary)") { fdatasync(descriptor) }
+                try runSystemCallOrThrow("sync \(temporary)") { fdatasync(descriptor) }
             } catch {
                 close(descriptor)
                 throw error
             }
             // Network file systems may report write errors only on close.
-            try checkedSystemCall("close \(temporary)") { close(descriptor) }
+            try runSystemCallOrThrow("close \(temporary)") { close(descriptor) }
             if !reservesSpace || apus_exchange(temporary, path) != 0 {
-                try checkedSystemCall("rename \(temporary) to \(path)") { rename(temporary, path) }
+                try runSystemCallOrThrow("rename \(temporary) to \(path)") { rename(temporary, path) }
             }
         } catch {
             // With `reservesSpace`, the temporary file keeps its disk space for the next attempt.
             if !reservesSpace { unlink(temporary) }
             throw error
         }
-        try syncDirectory(of: path)
-        if reservesSpace, access(temporary, F_OK) != 0 { createReservedFile(temporary) }
+        try syncParentDirectory(of: path)
+        if reservesSpace, access(temporary, F_OK) != 0 { createFileWithReservedSpace(at: temporary) }
     }
 
     /// Truncates the file only if it is longer than `length`, because truncation also releases reserved disk space.
     private static func truncateIfLonger(_ descriptor: Int32, to length: Int, path: String) throws(SystemError) {
         var status = stat()
-        try checkedSystemCall("stat \(path)") { fstat(descriptor, &status) }
+        try runSystemCallOrThrow("stat \(path)") { fstat(descriptor, &status) }
         if status.st_size > length {
-            try checkedSystemCall("truncate \(path)") { ftruncate(descriptor, off_t(length)) }
+            try runSystemCallOrThrow("truncate \(path)") { ftruncate(descriptor, off_t(length)) }
         }
     }
 
     /// Creates an empty file with reserved disk space. Failures are ignored, because the disk may have space again when
     /// it is needed.
-    private static func createReservedFile(_ path: String) {
+    private static func createFileWithReservedSpace(at path: String) {
         let descriptor = Glibc.open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { return }
-        _ = reserveSpace(reservedBytes, for: descriptor)
+        _ = reserveSpace(bytes: reservedBytes, for: descriptor)
         close(descriptor)
     }
 
@@ -68,7 +71,7 @@ public enum DurableFile {
     /// bytes.
     public static func read(_ path: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
         let descriptor: Int32
-        do throws(SystemError) { descriptor = try open(path, O_RDONLY | O_CLOEXEC) } catch {
+        do throws(SystemError) { descriptor = try openDescriptor(at: path, flags: O_RDONLY | O_CLOEXEC) } catch {
             if error.code == ENOENT { return nil }
             throw error
         }
@@ -91,7 +94,7 @@ public enum DurableFile {
         }
     }
 
-    package static func open(_ path: String, _ flags: Int32) throws(SystemError) -> Int32 {
+    package static func openDescriptor(at path: String, flags: Int32) throws(SystemError) -> Int32 {
         while true {
             let descriptor = Glibc.open(path, flags, 0o600)
             if descriptor >= 0 { return descriptor }
@@ -115,15 +118,15 @@ public enum DurableFile {
     }
 
     /// Syncs the directory that contains `path`, which makes the file's name durable.
-    package static func syncDirectory(of path: String) throws(SystemError) {
+    package static func syncParentDirectory(of path: String) throws(SystemError) {
         try sync(directory: path.lastIndex(of: "/").map { $0 == path.startIndex ? "/" : String(path[..<$0]) } ?? ".")
     }
 
     /// Makes file creations, renames and removals in `directory` durable.
     package static func sync(directory: String) throws(SystemError) {
-        let descriptor = try open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        let descriptor = try openDescriptor(at: directory, flags: O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         defer { close(descriptor) }
-        try checkedSystemCall("sync \(directory)") { sync(openDirectory: descriptor) }
+        try runSystemCallOrThrow("sync \(directory)") { sync(openDirectory: descriptor) }
     }
 
     /// Calls `fsync` on a directory. Returns 0, or returns -1 and sets errno. A file system that cannot sync
@@ -134,13 +137,13 @@ public enum DurableFile {
 
     /// Reserves disk space for the first `bytes` bytes of a file, without changing its length. Returns 0, or returns -1
     /// and sets errno to ENOSPC, EDQUOT, or EOPNOTSUPP if the file system does not support reservations.
-    package static func reserveSpace(_ bytes: Int, for descriptor: Int32) -> Int32 { apus_reserve(descriptor, bytes) }
+    package static func reserveSpace(bytes: Int, for descriptor: Int32) -> Int32 { apus_reserve(descriptor, bytes) }
 
-    package static func checkedSystemCall(_ operation: @autoclosure () -> String, _ body: () -> Int32)
+    package static func runSystemCallOrThrow(_ operationDescription: @autoclosure () -> String, _ body: () -> Int32)
         throws(SystemError)
     {
         guard body() != 0 else { return }
         let code = errno
-        throw SystemError(operation: operation(), code: code)
+        throw SystemError(operation: operationDescription(), code: code)
     }
 }

@@ -18,18 +18,18 @@ public final class FileStore: @unchecked Sendable {
     }
 
     private let loop: EventLoop
-    /// The files that are being written, by path. Never iterated.
-    private var files: [String: File] = [:]  // Bound: files being replaced.
+    /// The files that are being written, keyed by path. The dictionary is never iterated, so its order does not matter.
+    private var files: [String: File] = [:]  // Bound: one entry per file that is being replaced.
 
     public init(on loop: EventLoop) { self.loop = loop }
 
-    /// Runs `DurableFile.replace` with `reservesSpace` on libuv's thread pool. `completion` runs once on the loop,
-    /// after this method returns.
+    /// Atomically replaces a file by running `DurableFile.replaceFile` with `reservesSpace` on libuv's thread pool.
+    /// `completion` runs once on the loop, after this method returns.
     public func replaceFile(_ path: String, with bytes: [UInt8], completion: @escaping Completion) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard var file = files[path] else {
             files[path] = File()
-            return write(path, bytes, [completion])
+            return startWrite(to: path, bytes: bytes, completions: [completion])
         }
         var completions = file.next?.completions ?? []
         guard completions.count < Self.maxWaiters else {
@@ -40,13 +40,13 @@ public final class FileStore: @unchecked Sendable {
         files[path] = file
     }
 
-    private func write(_ path: String, _ bytes: [UInt8], _ completions: [Completion]) {
+    private func startWrite(to path: String, bytes: [UInt8], completions: [Completion]) {
         loop.offload {
-            Result { () throws(SystemError) in try DurableFile.replace(path, with: bytes, reservesSpace: true) }
+            Result { () throws(SystemError) in try DurableFile.replaceFile(at: path, with: bytes, reservesSpace: true) }
         } completion: { [self] result in
             if let next = files[path]?.next {
                 files[path]?.next = nil
-                write(path, next.bytes, next.completions)
+                startWrite(to: path, bytes: next.bytes, completions: next.completions)
             } else {
                 files[path] = nil
             }

@@ -4,12 +4,12 @@ import ApusCLibuv
 public enum NetworkFileSystem {
     /// Returns the name of the network file system that holds `directory`, or nil if the file system type is not a
     /// known network type.
-    public static func name(of directory: String) -> String? {
-        magicNumber(of: directory).flatMap { namesByMagicNumber[$0] }
+    public static func name(forDirectory directory: String) -> String? {
+        fileSystemMagicNumber(forDirectory: directory).flatMap { namesByMagicNumber[$0] }
     }
 
     /// Returns the file system's magic number as listed in `statfs(2)`, or nil if it cannot be determined.
-    public static func magicNumber(of directory: String) -> UInt64? {
+    public static func fileSystemMagicNumber(forDirectory directory: String) -> UInt64? {
         var request = uv_fs_t()
         defer { uv_fs_req_cleanup(&request) }
         guard uv_fs_statfs(nil, &request, directory, nil) == 0, let statistics = request.ptr else { return nil }

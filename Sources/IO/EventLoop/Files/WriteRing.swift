@@ -22,8 +22,8 @@ package final class WriteRing: @unchecked Sendable {
     package init?(on loop: EventLoop) {
         self.loop = loop
         guard apus_ring_open(&ring) else { return nil }
-        // Dropped: the caller falls back to ordinary writes.
-        watcher = try? SocketWatcher(on: loop, descriptor: ring.descriptor) { [self] _ in handleCompletion() }
+        // Dropped: the error from creating the watcher, because the caller then falls back to ordinary writes.
+        watcher = try? SocketWatcher(on: loop, descriptor: ring.descriptor) { [self] _ in deliverWriteCompletion() }
         guard let watcher else {
             apus_ring_close(&ring)
             return nil
@@ -38,7 +38,7 @@ package final class WriteRing: @unchecked Sendable {
     ///   - bytes: The data, which must stay valid and unchanged until `completion` is called.
     ///   - completion: Receives the number of bytes written, or a negated errno.
     /// - Returns: False if the write was not started, in which case `completion` is never called.
-    package func write(
+    package func tryStartWrite(
         _ bytes: UnsafeRawBufferPointer, to descriptor: Int32, at offset: Int, completion: @escaping (Int) -> Void
     ) -> Bool {
         guard !loop.isShuttingDown, self.completion == nil,
@@ -48,7 +48,7 @@ package final class WriteRing: @unchecked Sendable {
         return true
     }
 
-    private func handleCompletion() {
+    private func deliverWriteCompletion() {
         var result: Int32 = 0
         guard apus_ring_take(&ring, &result), let completion = completion.take() else { return }
         completion(Int(result))

@@ -9,7 +9,7 @@ extension EventLoop {
         _ work: @escaping @Sendable () -> Result<Value, SystemError>,
         completion: @escaping @Sendable (Result<Value, SystemError>) -> Void
     ) {
-        assertCurrent()
+        assertOnLoop()
         guard !isShuttingDown else {
             return execute { completion(.failure(SystemError(operation: "use the thread pool", code: ESHUTDOWN))) }
         }
@@ -24,11 +24,12 @@ extension EventLoop {
     }
 
     /// Resolves a host name or numeric address to IP addresses, in order of preference. A lookup can take many seconds,
-    /// so it runs on libuv's thread pool. Must be called on the loop. `completion` is called as in `offload`.
+    /// so it runs on libuv's thread pool. Must be called on the loop. `completion` runs exactly once on the loop, after
+    /// this method returns.
     public func resolveHost(
         _ host: String, completion: @escaping @Sendable (Result<[String], SystemError>) -> Void
     ) {
-        assertCurrent()
+        assertOnLoop()
         guard !isShuttingDown else {
             return execute { completion(.failure(SystemError(operation: "resolve \(host)", code: ESHUTDOWN))) }
         }
@@ -51,7 +52,7 @@ private final class PoolJob: @unchecked Sendable {
 
     func start(on uv: UnsafeMutablePointer<uv_loop_t>) {
         request.pointee.data = Unmanaged.passRetained(self).toOpaque()
-        // This call fails only if the work callback is missing.
+        // The result is ignored, because `uv_queue_work` fails only if the work callback is missing.
         uv_queue_work(
             uv, request, { PoolJob.fromRequest($0)?.takeUnretainedValue().work() },
             { request, _ in
@@ -94,15 +95,15 @@ private final class DNSLookup {
                 guard let data = request?.pointee.data else { return }
                 let lookup = Unmanaged<DNSLookup>.fromOpaque(data).takeRetainedValue()
                 lookup.loop.beginTurn()
-                lookup.handleResult(status, list)
+                lookup.completeLookup(status: status, addresses: list)
             }, host, nil, &hints)
         guard result < 0 else { return }
         retained.release()
-        loop.execute { [completion, error = resolutionError(result)] in completion(.failure(error)) }
+        loop.execute { [completion, error = resolutionError(forCode: result)] in completion(.failure(error)) }
     }
 
-    private func handleResult(_ status: Int32, _ list: UnsafeMutablePointer<addrinfo>?) {
-        guard status == 0 else { return completion(.failure(resolutionError(status))) }
+    private func completeLookup(status: Int32, addresses list: UnsafeMutablePointer<addrinfo>?) {
+        guard status == 0 else { return completion(.failure(resolutionError(forCode: status))) }
         var hosts: [String] = []
         var next = list
         while let entry = next {
@@ -112,10 +113,10 @@ private final class DNSLookup {
             }
             next = entry.pointee.ai_next
         }
-        completion(hosts.isEmpty ? .failure(resolutionError(UV_EAI_NODATA.rawValue)) : .success(hosts))
+        completion(hosts.isEmpty ? .failure(resolutionError(forCode: UV_EAI_NODATA.rawValue)) : .success(hosts))
     }
 
-    private func resolutionError(_ code: Int32) -> SystemError {
+    private func resolutionError(forCode code: Int32) -> SystemError {
         SystemError(
             operation: "resolve \(host)", code: -code, advice: "check the host name and this machine's DNS settings")
     }

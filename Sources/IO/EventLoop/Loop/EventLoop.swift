@@ -57,13 +57,15 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private var pauseObserver: (threshold: Duration, report: @Sendable (Duration) -> Void)?
 
     private enum Lifecycle {
-        /// The loop has not started. Every state except `closed` holds the callbacks that wait for shutdown.
+        /// The loop has not started. The associated callbacks run when the loop has shut down.
         case idle([@Sendable () -> Void])
         case running([@Sendable () -> Void])
         case closing([@Sendable () -> Void])
         case closed
     }
 
+    /// Creates a loop that has not started yet.
+    ///
     /// - Parameter name: The thread name shown in debuggers. The kernel keeps only the first 15 bytes.
     public init(name: String) throws(SystemError) {
         self.name = name
@@ -77,10 +79,10 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         idleHandle = .allocate(capacity: 1)
         heartbeatTimer = .allocate(capacity: 1)
         do throws(SystemError) {
-            try checkUVResult(uv_loop_init(uv), "create an event loop")
+            try throwIfUVError(uv_loop_init(uv), operation: "create an event loop")
             let result = uv_async_init(uv, wake) { handle in EventLoop.fromHandle(handle).beginTurn() }
             if result < 0 { uv_loop_close(uv) }
-            try checkUVResult(result, "create the wakeup handle of an event loop")
+            try throwIfUVError(result, operation: "create the wakeup handle of an event loop")
         } catch {
             Self.deallocate(uv, wake, prepareHandle, checkHandle, idleHandle, heartbeatTimer)
             throw error
@@ -104,7 +106,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         let neverStarted = lifecycle.withLock { if case .idle = $0 { true } else { false } }
         if neverStarted {
             closeHandles()
-            queue.close(owner: Executors(actorExecutor, taskExecutor), finalJobs: 0)
+            queue.close(executorOwner: Executors(actorExecutor, taskExecutor), maxFinalJobs: 0)
         }
         Self.deallocate(uv, wake, prepareHandle, checkHandle, idleHandle, heartbeatTimer)
         readBuffer.deallocate()
@@ -112,12 +114,12 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     // MARK: - Scheduler
 
-    public var now: Instant { LoopClock.monotonic() }
+    public var now: Instant { LoopClock.monotonicTime() }
     /// The time on CLOCK_BOOTTIME, which keeps running while the machine is suspended. Thread-safe.
     public var boottime: Instant { LoopClock.boottime() }
     public var microsecondsSince1970: UInt64 { LoopClock.microsecondsSince1970() }
 
-    public func execute(_ job: @escaping @Sendable () -> Void) { queue.enqueue(.action(job), owner: self) }
+    public func execute(_ job: @escaping @Sendable () -> Void) { queue.enqueue(.action(job), executorOwner: self) }
 
     public func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void) {
         guard queue.isOnThread, !isClosing else { return execute(job) }
@@ -131,7 +133,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// queued, so an action that reschedules itself does not starve I/O. An action scheduled during shutdown never
     /// runs.
     public func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
-        assertCurrent()
+        assertOnLoop()
         let timer = LoopTimer(action)
         guard !isClosing else {
             timer.cancel()
@@ -140,7 +142,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         if delay <= .zero {
             execute { timer.fire() }
         } else {
-            timer.start(on: uv, due: now + delay)
+            timer.start(on: uv, dueTime: now + delay)
         }
         return timer
     }
@@ -161,7 +163,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// A pause is the time on CLOCK_BOOTTIME between two consecutive starts of a job, a callback or a wait, so a slow
     /// job also counts as a pause. `threshold` must exceed `heartbeatInterval`. Must be called on the loop.
     public func observePauses(longerThan threshold: Duration, _ report: @escaping @Sendable (Duration) -> Void) {
-        assertCurrent()
+        assertOnLoop()
         precondition(
             threshold > Self.heartbeatInterval, "The pause threshold must be longer than the heartbeat interval.")
         pauseObserver = (threshold, report)
@@ -172,50 +174,51 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// shutdown.
     @discardableResult
     public func addShutdownHook(_ hook: @escaping @Sendable () -> Void) -> Int {
-        assertCurrent()
+        assertOnLoop()
         precondition(!isClosing, "The loop is shutting down: check `isShuttingDown` first.")
         return shutdownHooks.add(hook)
     }
 
-    public func removeShutdownHook(_ id: Int) {
-        assertCurrent()
-        shutdownHooks.remove(id)
+    public func removeShutdownHook(id: Int) {
+        assertOnLoop()
+        shutdownHooks.remove(id: id)
     }
 
     /// Whether shutdown has begun, after which no new handles can be opened. Must be read on the loop.
     public var isShuttingDown: Bool { isClosing }
 
-    func assertCurrent() { precondition(isCurrent, "Must be called on the event loop: use `execute`.") }
+    func assertOnLoop() { precondition(isCurrent, "Must be called on the event loop: use `execute`.") }
 
     /// Records the start of a turn and checks for pauses. Every libuv callback calls this first.
     func beginTurn() {
-        guard !isTurnRecorded else { return checkForPause() }
+        guard !isTurnRecorded else { return reportPauseIfDetected() }
         isTurnRecorded = true
         recordActivity(isNewTurn: true)
         turnMeter.beginTurn(at: lastActivityAt)
     }
 
     private func recordActivity(isNewTurn: Bool) {
-        checkForPause(at: clock.recordActivity(isNewTurn: isNewTurn))
+        reportPauseIfDetected(at: clock.recordActivity(isNewTurn: isNewTurn))
     }
 
-    /// Checks for a pause in the middle of a turn, because the process can be suspended between two jobs of a batch.
-    private func checkForPause() { checkForPause(at: LoopClock.boottime()) }
+    /// Reports a pause of the process if too much time has passed since the last activity. Called within a turn,
+    /// because the process can be suspended between two jobs of a batch.
+    private func reportPauseIfDetected() { reportPauseIfDetected(at: LoopClock.boottime()) }
 
     /// Runs queued jobs for up to `jobTimeSlice`. Returns whether jobs remain.
-    private func runJobs() -> Bool {
-        checkForPause()
+    private func runJobsAndReturnIfMoreRemain() -> Bool {
+        reportPauseIfDetected()
         let startedAt = lastActivityAt
-        return queue.drain {
-            checkForPause()
+        return queue.runBatchAndReturnIfMoreRemain {
+            reportPauseIfDetected()
             return lastActivityAt - startedAt < Self.jobTimeSlice
         }
     }
 
     /// Runs the remaining jobs and the end-of-turn phases. Returns whether work remains for the next turn.
-    private func endTurn() -> Bool {
+    private func endTurnAndReturnIfWorkRemains() -> Bool {
         let startedAt = lastActivityAt
-        while !runJobs(), lastActivityAt - startedAt < TurnEnd.maxDelay {
+        while !runJobsAndReturnIfMoreRemain(), lastActivityAt - startedAt < TurnEnd.maxDelay {
             guard let phase = turnEnd.nextPhase else { return false }
             runPhase(phase)
         }
@@ -225,12 +228,12 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     private func runPhase(_ phase: TurnPhase) {
         for job in turnEnd.takeJobs(of: phase) {
-            checkForPause()
+            reportPauseIfDetected()
             job()
         }
     }
 
-    private func checkForPause(at now: Instant) {
+    private func reportPauseIfDetected(at now: Instant) {
         let gap = now - lastActivityAt
         lastActivityAt = now
         if let pauseObserver, gap > pauseObserver.threshold { pauseObserver.report(gap) }
@@ -287,7 +290,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
             }
         }
         switch next {
-        case .begin: execute { [self] in closeComponents() }
+        case .begin: execute { [self] in runShutdownHooksAndCancelTimers() }
         case .wait: break
         case .alreadyClosed: completion()
         }
@@ -300,11 +303,11 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         pthread_sigmask(SIG_BLOCK, &signals, nil)
         apus_name_thread(name)
 
-        uv_prepare_start(prepareHandle) { handle in EventLoop.fromHandle(handle).prepareToWait() }
+        uv_prepare_start(prepareHandle) { handle in EventLoop.fromHandle(handle).prepareToWaitForIO() }
         uv_check_start(checkHandle) { handle in
             let loop = EventLoop.fromHandle(handle)
             loop.beginTurn()
-            _ = loop.runJobs()
+            _ = loop.runJobsAndReturnIfMoreRemain()
         }
         let period = UInt64(Self.heartbeatInterval.milliseconds)
         uv_timer_start(heartbeatTimer, { handle in EventLoop.fromHandle(handle).beginTurn() }, period, period)
@@ -314,7 +317,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         // Only the loop's internal handles are still open.
         queue.detachWakeHandle()
         closeHandles()
-        queue.close(owner: Executors(actorExecutor, taskExecutor), finalJobs: JobQueue.finalJobs)
+        queue.close(executorOwner: Executors(actorExecutor, taskExecutor), maxFinalJobs: JobQueue.finalJobs)
         let waiters: [@Sendable () -> Void] = lifecycle.withLock { state in
             guard case .closing(let waiters) = state else { return [] }
             state = .closed
@@ -323,10 +326,10 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         for waiter in waiters { waiter() }
     }
 
-    private func prepareToWait() {
+    private func prepareToWaitForIO() {
         recordActivity(isNewTurn: false)
-        if endTurn() {
-            uv_idle_start(idleHandle) { _ in }  // Dropped: the argument is a handle, not an error.
+        if endTurnAndReturnIfWorkRemains() {
+            uv_idle_start(idleHandle) { _ in }  // Dropped: no error is dropped; the ignored argument is the libuv handle.
         } else {
             uv_idle_stop(idleHandle)
         }
@@ -336,7 +339,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     /// Runs the shutdown hooks and cancels all timers, on the loop. `uv_run` returns once the affected handles have
     /// closed.
-    private func closeComponents() {
+    private func runShutdownHooksAndCancelTimers() {
         isClosing = true
         for job in turnEnd.takeAll() { job() }
         for hook in shutdownHooks.takeAll() { hook() }
@@ -372,15 +375,15 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         return Unmanaged<EventLoop>.fromOpaque(data).takeUnretainedValue()
     }
 
-    private static func fromHandle(_ pointer: UnsafeMutablePointer<some Any>?) -> EventLoop {
-        guard let pointer, let data = uv_handle_get_data(uvHandle(pointer)) else {
+    private static func fromHandle(_ handlePointer: UnsafeMutablePointer<some Any>?) -> EventLoop {
+        guard let handlePointer, let data = uv_handle_get_data(uvHandle(handlePointer)) else {
             preconditionFailure("A libuv callback has no handle.")
         }
         return Unmanaged<EventLoop>.fromOpaque(data).takeUnretainedValue()
     }
 
     private static func deallocate(_ pointers: UnsafeMutableRawPointer...) {
-        for pointer in pointers { pointer.deallocate() }
+        for handlePointer in pointers { handlePointer.deallocate() }
     }
 }
 
@@ -397,15 +400,16 @@ private final class Executors: Sendable {
 
 /// Closes a libuv handle. Once it has closed, frees the handle and releases the Swift object retained in its `data`
 /// field.
-func closeAndRelease(_ pointer: UnsafeMutablePointer<some Any>) {
-    uv_close(uvHandle(pointer)) { closed in
+func closeAndRelease(_ handlePointer: UnsafeMutablePointer<some Any>) {
+    uv_close(uvHandle(handlePointer)) { closed in
         guard let closed else { return }
         Unmanaged<AnyObject>.fromOpaque(closed.pointee.data).release()
         UnsafeMutableRawPointer(closed).deallocate()
     }
 }
 
-/// Casts any libuv handle to `uv_handle_t`, whose fields every handle type starts with.
-func uvHandle(_ pointer: UnsafeMutablePointer<some Any>) -> UnsafeMutablePointer<uv_handle_t> {
-    UnsafeMutableRawPointer(pointer).assumingMemoryBound(to: uv_handle_t.self)
+/// Casts any libuv handle to `uv_handle_t`. This is safe because every handle type starts with the fields of
+/// `uv_handle_t`.
+func uvHandle(_ handlePointer: UnsafeMutablePointer<some Any>) -> UnsafeMutablePointer<uv_handle_t> {
+    UnsafeMutableRawPointer(handlePointer).assumingMemoryBound(to: uv_handle_t.self)
 }

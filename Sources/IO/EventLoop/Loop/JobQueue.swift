@@ -83,15 +83,17 @@ final class JobQueue: @unchecked Sendable {
         }
     }
 
-    /// - Parameter owner: An object that keeps the job's executor alive after the loop has closed.
-    func enqueue(_ job: LoopJob, owner: some AnyObject & Sendable) {
+    /// Adds a job to the queue. Can be called from any thread.
+    ///
+    /// - Parameter executorOwner: An object that keeps the job's executor alive after the loop has closed.
+    func enqueue(_ job: LoopJob, executorOwner: some AnyObject & Sendable) {
         if isOnThread {
             local.append(job)
             return
         }
         shared.withLock { shared in
             if shared.isClosed {
-                fallbackQueue.async { withExtendedLifetime(owner) { job.run() } }
+                fallbackQueue.async { withExtendedLifetime(executorOwner) { job.run() } }
                 return
             }
             shared.inbox.append(job)
@@ -101,7 +103,7 @@ final class JobQueue: @unchecked Sendable {
 
     /// Runs up to `batchSize` jobs while `shouldContinue` returns true, and returns whether jobs remain.
     /// `shouldContinue` is called before each job, but the first job always runs. Must be called on the loop.
-    func drain(_ shouldContinue: () -> Bool = { true }) -> Bool {
+    func runBatchAndReturnIfMoreRemain(while shouldContinue: () -> Bool = { true }) -> Bool {
         moveInboxToLocalQueue()
         var budget = Self.batchSize
         while budget > 0, head < local.count, shouldContinue() || budget == Self.batchSize {
@@ -136,12 +138,13 @@ final class JobQueue: @unchecked Sendable {
     /// Detaches the wake handle. No thread uses the handle after this method returns.
     func detachWakeHandle() { shared.withLock { $0.wake = nil } }
 
-    /// Runs up to about `finalJobs` remaining jobs, then sends all other and future jobs to the fallback queue. Must be
-    /// called on the loop's thread, or with `finalJobs` 0 when a loop that never started is deallocated.
-    func close(owner: some AnyObject & Sendable, finalJobs: Int) {
-        var budget = finalJobs
+    /// Runs up to about `maxFinalJobs` remaining jobs, then sends all other and future jobs to the fallback queue. Must
+    /// be called on the loop's thread. The exception is a loop that never started, whose deinitializer calls this with
+    /// a limit of 0.
+    func close(executorOwner: some AnyObject & Sendable, maxFinalJobs: Int) {
+        var budget = maxFinalJobs
         while true {
-            while budget > 0, drain() { budget -= Self.batchSize }
+            while budget > 0, runBatchAndReturnIfMoreRemain() { budget -= Self.batchSize }
             budget -= 1
             let isClosed = shared.withLock { shared in
                 guard budget <= 0 || (shared.inbox.isEmpty && head == local.count) else { return false }
@@ -150,7 +153,7 @@ final class JobQueue: @unchecked Sendable {
                 thread.store(0, ordering: .relaxed)
                 usesFallbackQueue.store(true, ordering: .releasing)
                 for job in local[head...] + shared.inbox {
-                    fallbackQueue.async { withExtendedLifetime(owner) { job.run() } }
+                    fallbackQueue.async { withExtendedLifetime(executorOwner) { job.run() } }
                 }
                 shared.inbox = []
                 local = []

@@ -11,7 +11,8 @@ public struct LoopTurn: Hashable, Sendable {
     public var boottime: Instant
 }
 
-/// The durations of a loop's turns since it started. No socket is polled during a turn.
+/// Statistics on the durations of a loop's turns since it started. Long turns delay I/O, because no socket is polled
+/// during a turn.
 public struct LoopTurnStats: Hashable, Sendable {
     /// The distribution of one kind of duration over all turns.
     public struct Distribution: Hashable, Sendable {
@@ -50,14 +51,14 @@ final class LoopClock: Sendable {
     private let last: Lock<LoopTurn>
 
     init() {
-        last = Lock(LoopTurn(number: 0, monotonic: Self.monotonic(), boottime: Self.boottime()))
+        last = Lock(LoopTurn(number: 0, monotonic: Self.monotonicTime(), boottime: Self.boottime()))
     }
 
     var lastTurn: LoopTurn { last.withLock { $0 } }
 
     /// Records that the loop is active, and returns the current time on CLOCK_BOOTTIME.
     func recordActivity(isNewTurn: Bool) -> Instant {
-        let monotonic = Self.monotonic()
+        let monotonic = Self.monotonicTime()
         let boottime = Self.boottime()
         return last.withLock { turn in
             turn.monotonic = monotonic
@@ -67,7 +68,7 @@ final class LoopClock: Sendable {
         }
     }
 
-    static func monotonic() -> Instant { readClock(CLOCK_MONOTONIC) }
+    static func monotonicTime() -> Instant { readClock(CLOCK_MONOTONIC) }
     static func boottime() -> Instant { readClock(CLOCK_BOOTTIME) }
 
     /// Returns the total CPU time that the calling thread has used.

@@ -8,7 +8,7 @@ final class LoopSerialExecutor: SerialExecutor {
     init(queue: JobQueue) { self.queue = queue }
 
     func enqueue(_ job: consuming ExecutorJob) {
-        queue.enqueue(.actor(UnownedJob(job), asUnownedSerialExecutor()), owner: self)
+        queue.enqueue(.actor(UnownedJob(job), asUnownedSerialExecutor()), executorOwner: self)
     }
 
     /// Makes `assumeIsolated` work in C callbacks, which run on the loop's thread outside any job.
@@ -19,14 +19,14 @@ final class LoopSerialExecutor: SerialExecutor {
     }
 }
 
-/// Runs tasks that prefer the loop as their executor, so that they avoid a hop through the global pool between two of
-/// its actors.
+/// Runs Swift tasks that prefer the loop as their executor. Such a task avoids a hop through the global thread pool
+/// when it calls from one of the loop's actors to another.
 final class LoopTaskExecutor: TaskExecutor {
     private let queue: JobQueue
 
     init(queue: JobQueue) { self.queue = queue }
 
     func enqueue(_ job: consuming ExecutorJob) {
-        queue.enqueue(.task(UnownedJob(job), asUnownedTaskExecutor()), owner: self)
+        queue.enqueue(.task(UnownedJob(job), asUnownedTaskExecutor()), executorOwner: self)
     }
 }

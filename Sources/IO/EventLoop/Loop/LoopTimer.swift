@@ -12,14 +12,14 @@ final class LoopTimer: ScheduledAction, @unchecked Sendable {
 
     init(_ action: @escaping @Sendable () -> Void) { self.action = action }
 
-    func start(on uv: UnsafeMutablePointer<uv_loop_t>, due: Instant) {
+    func start(on uv: UnsafeMutablePointer<uv_loop_t>, dueTime: Instant) {
         let timer = UnsafeMutablePointer<uv_timer_t>.allocate(capacity: 1)
         uv_timer_init(uv, timer)
         timer.pointee.data = Unmanaged.passRetained(self).toOpaque()
         self.timer = timer
         // libuv measures delays in whole milliseconds from the start of the turn. Rounding the due time up to a
         // millisecond ensures that the timer never fires early, however long the turn has lasted.
-        let nanoseconds = UInt64(max(0, due.nanoseconds))
+        let nanoseconds = UInt64(max(0, dueTime.nanoseconds))
         let milliseconds = nanoseconds / 1_000_000 + (nanoseconds % 1_000_000 == 0 ? 0 : 1)
         let loopTime = uv_now(uv)
         let delay = milliseconds > loopTime ? milliseconds - loopTime : 0

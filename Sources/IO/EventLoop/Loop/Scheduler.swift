@@ -8,15 +8,15 @@ public protocol Scheduler: AnyObject, Sendable {
     /// The executor that the node's actors return from `unownedExecutor`.
     var serialExecutor: UnownedSerialExecutor { get }
 
-    /// The executor for `Task(executorPreference:)`. A task that awaits actors on the loop should use it, or every
-    /// resumption hops through the global pool.
+    /// The executor for `Task(executorPreference:)`. A task that awaits actors on the loop should use this executor,
+    /// because every resumption otherwise hops through the global thread pool.
     var taskExecutor: any TaskExecutor { get }
 
     /// The time on the monotonic clock. Thread-safe.
     var now: Instant { get }
 
-    /// The time on a clock that keeps running while the machine is suspended (CLOCK_BOOTTIME), if there is one. Not
-    /// comparable with `now`. Thread-safe.
+    /// The time on a clock that keeps running while the machine is suspended (CLOCK_BOOTTIME), or `now` if the
+    /// scheduler has no such clock. Do not compare it with `now`. Thread-safe.
     var boottime: Instant { get }
 
     /// The wall-clock time, in microseconds since 1970. Thread-safe.

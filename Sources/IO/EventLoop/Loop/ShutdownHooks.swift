@@ -12,7 +12,7 @@ struct ShutdownHooks {
         return lastID
     }
 
-    mutating func remove(_ id: Int) { hooks.removeAll { $0.id == id } }
+    mutating func remove(id: Int) { hooks.removeAll { $0.id == id } }
 
     /// Removes and returns all hooks, so that a running hook can safely call `remove`.
     mutating func takeAll() -> [Hook] {

@@ -1,12 +1,12 @@
-/// The phases that end each turn of the loop, in order. Deferring work to them lets all events of a turn share one
-/// record, one message and one sync.
+/// The phases that end each turn of the event loop, in order. Deferring work to these phases lets all events of a turn
+/// share one journal record, one network message and one disk sync.
 public enum TurnPhase: Int, CaseIterable, Sendable {
     /// State machines make the decisions that follow from the turn's events.
     case decide
     /// Decisions are passed to the journal and the peer links.
     case dispatch
-    /// Buffered bytes are written to sockets. This precedes `write` because the path to a backup replica's disk is the
-    /// longer one.
+    /// Buffered bytes are written to sockets. This phase precedes `write`, because data takes longer to reach a backup
+    /// replica's disk than the local disk.
     case send
     /// Buffered bytes are written to disk.
     case write

@@ -57,7 +57,8 @@ func withSocketAddress<Result>(_ storage: sockaddr_storage, _ body: (UnsafePoint
     withUnsafePointer(to: storage) { $0.withMemoryRebound(to: sockaddr.self, capacity: 1, body) }
 }
 
-/// Returns the local or remote address of a socket, which `getName` writes to its arguments.
+/// Returns the local or remote address of a socket. `getName` must fill in the address and its length, as
+/// `uv_tcp_getsockname` does.
 func querySocketAddress(
     _ getName: (UnsafeMutablePointer<sockaddr>, UnsafeMutablePointer<Int32>) -> Int32
 ) throws(SystemError) -> Address {

@@ -22,16 +22,18 @@ public final class SocketWatcher: @unchecked Sendable {
     private var poll: UnsafeMutablePointer<uv_poll_t>?
     private var interest: Interest = []
 
+    /// Creates a watcher for `descriptor`, which initially watches for no events.
+    ///
     /// - Parameter onReady: Receives the ready events. After a socket error, these can include events that are not
     ///   being watched.
     public init(
         on loop: EventLoop, descriptor: Int32, onReady: @escaping @Sendable (Interest) -> Void
     ) throws(SystemError) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard !loop.isShuttingDown else { throw SystemError(operation: "watch a socket", code: ESHUTDOWN) }
         let poll = UnsafeMutablePointer<uv_poll_t>.allocate(capacity: 1)
         do throws(SystemError) {
-            try checkUVResult(uv_poll_init(loop.uv, poll, descriptor), "watch a socket")
+            try throwIfUVError(uv_poll_init(loop.uv, poll, descriptor), operation: "watch a socket")
         } catch {
             poll.deallocate()
             throw error
@@ -44,7 +46,7 @@ public final class SocketWatcher: @unchecked Sendable {
 
     /// Sets the events to watch for. Does nothing if they are unchanged.
     public func watch(_ interest: Interest) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard let poll, interest != self.interest else { return }
         self.interest = interest
         var events: UInt32 = 0
@@ -57,19 +59,20 @@ public final class SocketWatcher: @unchecked Sendable {
         }
         uv_poll_start(poll, Int32(events)) { poll, status, events in
             guard let data = poll?.pointee.data else { return }
-            Unmanaged<SocketWatcher>.fromOpaque(data).takeUnretainedValue().handlePollEvents(status, UInt32(events))
+            Unmanaged<SocketWatcher>.fromOpaque(data).takeUnretainedValue().handlePollEvents(
+                status: status, events: UInt32(events))
         }
     }
 
     /// Stops watching and closes the handle. Idempotent.
     public func close() {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard let poll else { return }
         self.poll = nil
         closeAndRelease(poll)
     }
 
-    private func handlePollEvents(_ status: Int32, _ events: UInt32) {
+    private func handlePollEvents(status: Int32, events: UInt32) {
         loop.beginTurn()
         guard poll != nil else { return }
         guard status >= 0 else {

@@ -11,8 +11,8 @@ public protocol ByteStreamDelegate: AnyObject {
     func remoteDidFinish()
     /// Called when the kernel has accepted all bytes that had to be queued.
     func didDrain()
-    /// Called when the connection could not be established or was lost. No callback follows this one, or a call to
-    /// `close`.
+    /// Called when the connection could not be established or was lost. The delegate receives no callbacks after this
+    /// one, and none after `close` is called.
     func didFail(_ error: SystemError)
 }
 
@@ -35,13 +35,13 @@ public protocol ByteStream: AnyObject, Sendable {
     /// Closes the connection immediately and discards queued bytes. Idempotent.
     func close()
 
-    /// Makes the connection fail if the peer does not acknowledge or accept sent data within `limit`. By default, the
+    /// Makes the connection fail if the peer does not acknowledge or accept sent data within `timeout`. By default, the
     /// kernel retries for about 15 minutes.
-    func setAcknowledgementTimeout(_ limit: Duration)
+    func setAcknowledgementTimeout(_ timeout: Duration)
 }
 
 extension ByteStream {
-    public func setAcknowledgementTimeout(_ limit: Duration) {}
+    public func setAcknowledgementTimeout(_ timeout: Duration) {}
 }
 
 /// A listening port that accepts connections.
@@ -103,7 +103,7 @@ public final class TCPNetwork: StreamNetwork {
         return try TCPListener(
             on: loop, at: address,
             onAccept: { stream in
-                stream.setOptions(keepAlive)
+                stream.configureSocket(keepAlive: keepAlive)
                 onAccept(stream, stream.remoteAddress)
             }, onFailure: onFailure)
     }

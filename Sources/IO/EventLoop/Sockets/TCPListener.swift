@@ -29,25 +29,25 @@ public final class TCPListener: StreamListener, @unchecked Sendable {
         on loop: EventLoop, at address: Address, backlog: Int = 1024,
         onAccept: @escaping @Sendable (TCPStream) -> Void, onFailure: @escaping @Sendable (SystemError) -> Void
     ) throws(SystemError) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard !loop.isShuttingDown else { throw SystemError(operation: "listen on \(address)", code: ESHUTDOWN) }
         let target = try SocketAddress.encode(address)
         let tcp = UnsafeMutablePointer<uv_tcp_t>.allocate(capacity: 1)
         do throws(SystemError) {
-            try checkUVResult(uv_tcp_init(loop.uv, tcp), "open a TCP socket")
+            try throwIfUVError(uv_tcp_init(loop.uv, tcp), operation: "open a TCP socket")
         } catch {
             tcp.deallocate()
             throw error
         }
         do throws(SystemError) {
-            try checkUVResult(withSocketAddress(target) { uv_tcp_bind(tcp, $0, 0) }, "listen on \(address)")
-            try checkUVResult(
+            try throwIfUVError(withSocketAddress(target) { uv_tcp_bind(tcp, $0, 0) }, operation: "listen on \(address)")
+            try throwIfUVError(
                 uv_listen(uvStream(tcp), Int32(backlog)) { tcp, status in
                     guard let tcp, let data = tcp.pointee.data else { return }
                     let listener = Unmanaged<TCPListener>.fromOpaque(data).takeUnretainedValue()
                     listener.loop.beginTurn()
-                    listener.handleIncomingConnection(status)
-                }, "listen on \(address)")
+                    listener.acceptIncomingConnection(status: status)
+                }, operation: "listen on \(address)")
             localAddress = try querySocketAddress { uv_tcp_getsockname(tcp, $0, $1) }
         } catch {
             uv_close(uvHandle(tcp)) { UnsafeMutableRawPointer($0)?.deallocate() }
@@ -61,10 +61,10 @@ public final class TCPListener: StreamListener, @unchecked Sendable {
         shutdownHookID = loop.addShutdownHook { [unowned self] in close() }
     }
 
-    private func handleIncomingConnection(_ status: Int32) {
+    private func acceptIncomingConnection(status: Int32) {
         guard let tcp else { return }
         do throws(SystemError) {
-            try checkUVResult(status, "accept a connection")
+            try throwIfUVError(status, operation: "accept a connection")
             acceptHandler(try TCPStream(on: loop, from: tcp))
         } catch {
             failureHandler(error)
@@ -73,10 +73,10 @@ public final class TCPListener: StreamListener, @unchecked Sendable {
 
     /// Stops accepting connections. Accepted connections stay open. Idempotent.
     public func close() {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard let tcp else { return }
         self.tcp = nil
-        loop.removeShutdownHook(shutdownHookID)
+        loop.removeShutdownHook(id: shutdownHookID)
         closeAndRelease(tcp)
     }
 }

@@ -57,7 +57,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
                     let connectRequest = Unmanaged<ConnectRequest>.fromOpaque(request.pointee.data).takeRetainedValue()
                     request.deallocate()
                     connectRequest.stream.loop.beginTurn()
-                    connectRequest.stream.handleConnectResult(status, connectRequest.address)
+                    connectRequest.stream.handleConnectResult(status: status, address: connectRequest.address)
                 }
             }
             guard result < 0 else { return }
@@ -65,7 +65,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
             request.deallocate()
             throw SystemError(operation: "connect to \(address)", code: -result)
         } catch {
-            loop.execute { [self] in fail(error) }
+            loop.execute { [self] in closeAndReportError(error) }
         }
     }
 
@@ -81,7 +81,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
     }
 
     private init(on loop: EventLoop, state: State) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         self.loop = loop
         self.state = state
     }
@@ -89,7 +89,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
     private func openHandle() throws(SystemError) -> UnsafeMutablePointer<uv_tcp_t> {
         let tcp = UnsafeMutablePointer<uv_tcp_t>.allocate(capacity: 1)
         do throws(SystemError) {
-            try checkUVResult(uv_tcp_init(loop.uv, tcp), "open a TCP socket")
+            try throwIfUVError(uv_tcp_init(loop.uv, tcp), operation: "open a TCP socket")
         } catch {
             tcp.deallocate()
             throw error
@@ -97,41 +97,43 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         tcp.pointee.data = Unmanaged.passRetained(self).toOpaque()
         self.tcp = tcp
         shutdownHookID = loop.addShutdownHook { [unowned self] in
-            fail(SystemError(operation: "keep a connection open", code: ESHUTDOWN))
+            closeAndReportError(SystemError(operation: "keep a connection open", code: ESHUTDOWN))
         }
         return tcp
     }
 
     /// Sets the delegate of an accepted connection.
     public func setDelegate(_ delegate: any ByteStreamDelegate) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         self.delegate = delegate
     }
 
     /// The peer's address. Nil if the connection is already closed.
     public var remoteAddress: Address? {
         guard let tcp else { return nil }
-        // Dropped: a closed connection has no address.
+        // Dropped: the error from `getpeername`, which means that the connection is closed and has no address.
         return try? querySocketAddress { uv_tcp_getpeername(tcp, $0, $1) }
     }
 
-    private func handleConnectResult(_ status: Int32, _ address: Address) {
+    private func handleConnectResult(status: Int32, address: Address) {
         guard state == .connecting else { return }
-        guard status >= 0 else { return fail(SystemError(operation: "connect to \(address)", code: -status)) }
+        guard status >= 0 else {
+            return closeAndReportError(SystemError(operation: "connect to \(address)", code: -status))
+        }
         // Detect a TCP self-connect: repeated attempts to reach a closed local port can be assigned that same port as
         // their source.
-        // Dropped: a lost connection fails when it is used.
+        // Dropped: the error from `getsockname`, because a lost connection fails again when it is used.
         if let tcp, (try? querySocketAddress { uv_tcp_getsockname(tcp, $0, $1) }) == address {
-            return fail(SystemError(operation: "connect to \(address)", code: ECONNREFUSED))
+            return closeAndReportError(SystemError(operation: "connect to \(address)", code: ECONNREFUSED))
         }
         state = .open
-        setOptions(keepAlive)
+        configureSocket(keepAlive: keepAlive)
         delegate?.didConnect()
         if state == .open { flushWriteQueue() }
     }
 
     /// Disables Nagle's algorithm and, if configured, enables keepalive to detect dead peers.
-    func setOptions(_ keepAlive: TCPNetwork.KeepAlive?) {
+    func configureSocket(keepAlive: TCPNetwork.KeepAlive?) {
         guard let tcp else { return }
         var descriptor: uv_os_fd_t = -1
         guard uv_fileno(uvHandle(tcp), &descriptor) == 0 else { return }
@@ -148,11 +150,11 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    public func setAcknowledgementTimeout(_ limit: Duration) {
-        loop.assertCurrent()
+    public func setAcknowledgementTimeout(_ timeout: Duration) {
+        loop.assertOnLoop()
         var descriptor: uv_os_fd_t = -1
         guard let tcp, uv_fileno(uvHandle(tcp), &descriptor) == 0 else { return }
-        var milliseconds = UInt32(clamping: limit.milliseconds)
+        var milliseconds = UInt32(clamping: timeout.milliseconds)
         // This call cannot fail on an open socket.
         setsockopt(
             descriptor, Int32(IPPROTO_TCP), TCP_USER_TIMEOUT, &milliseconds, socklen_t(MemoryLayout<UInt32>.size))
@@ -162,13 +164,13 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
 
     /// Enables or disables reading. Does nothing if the state is unchanged.
     public func setReading(_ wantsRead: Bool) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard state == .open, wantsRead != self.wantsRead else { return }
         self.wantsRead = wantsRead
-        if !isReadPaused { updateReading() }
+        if !isReadPaused { startOrStopReading() }
     }
 
-    private func updateReading() {
+    private func startOrStopReading() {
         guard let tcp else { return }
         if wantsRead {
             uv_read_start(uvStream(tcp), Self.allocCallback, Self.readCallback)
@@ -179,13 +181,13 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
 
     /// Pauses reading until the next turn. libuv would otherwise read up to 32 buffers from one stream and starve the
     /// others.
-    private func pauseReadingForTurn() {
+    private func pauseReadingUntilNextTurn() {
         guard let tcp, !isReadPaused else { return }
         isReadPaused = true
         uv_read_stop(uvStream(tcp))
         loop.execute { [self] in
             isReadPaused = false
-            if state == .open, wantsRead { updateReading() }
+            if state == .open, wantsRead { startOrStopReading() }
         }
     }
 
@@ -200,26 +202,26 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         guard let tcp, let data = tcp.pointee.data, count != 0 else { return }
         let stream = Unmanaged<TCPStream>.fromOpaque(data).takeUnretainedValue()
         stream.loop.beginTurn()
-        stream.handleRead(count, buffer?.pointee.base)
+        stream.handleRead(byteCountOrError: count, buffer: buffer?.pointee.base)
     }
 
-    private func handleRead(_ count: Int, _ base: UnsafeMutablePointer<CChar>?) {
+    private func handleRead(byteCountOrError count: Int, buffer base: UnsafeMutablePointer<CChar>?) {
         guard state == .open else { return }
         if count > 0 {
-            if count == loop.readBuffer.count { pauseReadingForTurn() }
+            if count == loop.readBuffer.count { pauseReadingUntilNextTurn() }
             delegate?.didReceive(UnsafeRawBufferPointer(start: base, count: count))
         } else if count == Int(UV_EOF.rawValue) {
             wantsRead = false
             delegate?.remoteDidFinish()
         } else {
-            fail(SystemError(operation: "read from a connection", code: Int32(-count)))
+            closeAndReportError(SystemError(operation: "read from a connection", code: Int32(-count)))
         }
     }
 
     // MARK: - Writing
 
     public func write(_ bytes: [UInt8]) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard state != .closed, !isFinishing, !bytes.isEmpty else { return }
         queue.append(bytes)
         queuedBytes += bytes.count
@@ -228,7 +230,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
 
     /// Closes the sending side once all queued bytes are sent. The peer may continue to send.
     public func finishWriting() {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard state != .closed, !isFinishing else { return }
         isFinishing = true
         if state == .open, !isWriting { flushWriteQueue() }
@@ -246,9 +248,9 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
             guard result >= 0 else {
                 isWriting = true
                 let error = SystemError(operation: "write to a connection", code: -result)
-                return loop.execute { [self] in fail(error) }
+                return loop.execute { [self] in closeAndReportError(error) }
             }
-            consumeSentBytes(Int(result))
+            dequeueSentBytes(count: Int(result))
         }
         guard isFinishing, !hasFinished else { return }
         hasFinished = true
@@ -257,7 +259,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         if result < 0 { request.deallocate() }
     }
 
-    private func consumeSentBytes(_ bytes: Int) {
+    private func dequeueSentBytes(count bytes: Int) {
         queuedBytes -= bytes
         sentBytes += bytes
         while let first = queue.first, sentBytes >= first.count {
@@ -266,7 +268,8 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         }
     }
 
-    /// Passes the next chunk to libuv, which signals writability only by completing one of its own write requests.
+    /// Queues the next chunk as an asynchronous libuv write. This is how the stream waits for buffer space, because
+    /// libuv signals writability only by completing a write request.
     private func startAsyncWrite(_ bytes: [UInt8]) {
         guard let tcp else { return }
         isWriting = true
@@ -274,16 +277,18 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         let result = part.start(on: tcp)
         if result < 0 {
             let error = SystemError(operation: "write to a connection", code: -result)
-            loop.execute { [self] in fail(error) }
+            loop.execute { [self] in closeAndReportError(error) }
         }
     }
 
-    fileprivate func handleWriteCompletion(_ status: Int32, _ bytes: Int) {
+    fileprivate func handleWriteCompletion(status: Int32, byteCount bytes: Int) {
         loop.beginTurn()
         guard state == .open else { return }
-        guard status >= 0 else { return fail(SystemError(operation: "write to a connection", code: -status)) }
+        guard status >= 0 else {
+            return closeAndReportError(SystemError(operation: "write to a connection", code: -status))
+        }
         isWriting = false
-        consumeSentBytes(bytes)
+        dequeueSentBytes(count: bytes)
         flushWriteQueue()
         if queue.isEmpty, state == .open { delegate?.didDrain() }
     }
@@ -296,7 +301,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
 
     // MARK: - Closing
 
-    private func fail(_ error: SystemError) {
+    private func closeAndReportError(_ error: SystemError) {
         guard state != .closed else { return }
         let delegate = delegate
         close()
@@ -305,7 +310,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
 
     /// Closes the connection immediately and discards queued bytes. No callback follows. Idempotent.
     public func close() {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard state != .closed else { return }
         state = .closed
         delegate = nil
@@ -313,12 +318,13 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         queuedBytes = 0
         guard let tcp else { return }
         self.tcp = nil
-        loop.removeShutdownHook(shutdownHookID)
+        loop.removeShutdownHook(id: shutdownHookID)
         closeAndRelease(tcp)
     }
 }
 
-/// Casts a TCP handle to `uv_stream_t`, whose fields every libuv stream starts with.
+/// Casts a TCP handle to `uv_stream_t`. This is safe because every libuv stream starts with the fields of
+/// `uv_stream_t`.
 func uvStream(_ tcp: UnsafeMutablePointer<uv_tcp_t>) -> UnsafeMutablePointer<uv_stream_t> {
     UnsafeMutableRawPointer(tcp).assumingMemoryBound(to: uv_stream_t.self)
 }
@@ -358,7 +364,7 @@ private final class PendingWrite {
         let result = uv_write(request, uvStream(tcp), &part, 1) { request, status in
             guard let data = request?.pointee.data else { return }
             let part = Unmanaged<PendingWrite>.fromOpaque(data).takeRetainedValue()
-            part.owner.handleWriteCompletion(status, part.bytes.count)
+            part.owner.handleWriteCompletion(status: status, byteCount: part.bytes.count)
         }
         if result < 0 { retained.release() }
         return result

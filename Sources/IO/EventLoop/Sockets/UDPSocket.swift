@@ -21,7 +21,8 @@ public final class UDPSocket: @unchecked Sendable {
     public static let backlogBytes = 1 << 20
     /// The maximum size of a received datagram. Larger datagrams are dropped and counted.
     public static let receiveBytes = 65_536
-    /// The maximum number of attempts to send a datagram when the failures are ICMP errors of earlier datagrams.
+    /// The maximum number of attempts to send one datagram. A send is retried if it fails with an ICMP error that an
+    /// earlier datagram may have caused.
     private static let sendAttempts = 4
     /// The maximum number of errors read per turn. Any others keep the socket ready and are read in the next turn.
     private static let errorBatchSize = 64
@@ -68,19 +69,20 @@ public final class UDPSocket: @unchecked Sendable {
         on loop: EventLoop, bind address: Address, onReceive: @escaping Receiver,
         onUnreachable: @escaping @Sendable (Address, SystemError) -> Void = { _, _ in }
     ) throws(SystemError) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard !loop.isShuttingDown else { throw SystemError(operation: "open a UDP socket", code: ESHUTDOWN) }
         let target = try SocketAddress.encode(address)
         let udp = UnsafeMutablePointer<uv_udp_t>.allocate(capacity: 1)
         do throws(SystemError) {
-            try checkUVResult(uv_udp_init(loop.uv, udp), "open a UDP socket")
+            try throwIfUVError(uv_udp_init(loop.uv, udp), operation: "open a UDP socket")
         } catch {
             udp.deallocate()
             throw error
         }
         do throws(SystemError) {
             let flags = UInt32(UV_UDP_LINUX_RECVERR.rawValue)
-            try checkUVResult(withSocketAddress(target) { uv_udp_bind(udp, $0, flags) }, "bind UDP \(address)")
+            try throwIfUVError(
+                withSocketAddress(target) { uv_udp_bind(udp, $0, flags) }, operation: "bind UDP \(address)")
             localAddress = try querySocketAddress { uv_udp_getsockname(udp, $0, $1) }
         } catch {
             udp.pointee.data = nil
@@ -102,7 +104,7 @@ public final class UDPSocket: @unchecked Sendable {
 
     /// Sends a datagram. Failures are counted, not thrown.
     public func send(_ bytes: [UInt8], to address: Address) {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard let udp else { return }
         let target: sockaddr_storage
         do throws(SystemError) { target = try SocketAddress.encode(address) } catch {
@@ -129,17 +131,17 @@ public final class UDPSocket: @unchecked Sendable {
 
     /// Queues a datagram in libuv, as `send` does when the socket's send buffer is full.
     func enqueueForTesting(_ bytes: [UInt8], to address: Address) {
-        // Dropped: tests pass valid addresses.
+        // Dropped: the error for an invalid address, because only tests call this and they pass valid addresses.
         guard let udp, let target = try? SocketAddress.encode(address) else { return }
         enqueue(bytes, to: target, on: udp)
     }
 
     /// Closes the socket. No callback follows. Idempotent.
     public func close() {
-        loop.assertCurrent()
+        loop.assertOnLoop()
         guard let udp else { return }
         self.udp = nil
-        loop.removeShutdownHook(shutdownHookID)
+        loop.removeShutdownHook(id: shutdownHookID)
         closeAndRelease(udp)
     }
 
@@ -166,7 +168,7 @@ public final class UDPSocket: @unchecked Sendable {
         if result < 0 { counters.failed += 1 }
     }
 
-    fileprivate func handleSendCompletion(_ status: Int32) {
+    fileprivate func handleSendCompletion(status: Int32) {
         if status >= 0 {
             counters.sent += 1
         } else {
@@ -195,10 +197,11 @@ public final class UDPSocket: @unchecked Sendable {
         guard let udp, let data = udp.pointee.data else { return }
         let socket = Unmanaged<UDPSocket>.fromOpaque(data).takeUnretainedValue()
         socket.loop.beginTurn()
-        socket.handleDatagram(count, from: sender, isWhole: flags & UInt32(UV_UDP_PARTIAL.rawValue) == 0)
+        socket.handleDatagram(
+            byteCountOrError: count, from: sender, isComplete: flags & UInt32(UV_UDP_PARTIAL.rawValue) == 0)
     }
 
-    private func handleDatagram(_ count: Int, from sender: UnsafePointer<sockaddr>?, isWhole: Bool) {
+    private func handleDatagram(byteCountOrError count: Int, from sender: UnsafePointer<sockaddr>?, isComplete: Bool) {
         guard udp != nil else { return }
         guard count >= 0 else { return readErrorQueue() }
         guard let sender else {
@@ -208,7 +211,7 @@ public final class UDPSocket: @unchecked Sendable {
             return
         }
         hasDelivered = true
-        guard isWhole, let address = SocketAddress.decode(sender) else {
+        guard isComplete, let address = SocketAddress.decode(sender) else {
             counters.truncated += 1
             return
         }
@@ -265,7 +268,7 @@ private final class QueuedDatagram {
         var part = uv_buf_init(bytes.baseAddress?.assumingMemoryBound(to: CChar.self), UInt32(bytes.count))
         let result = uv_udp_send(request, udp, &part, 1, target) { request, status in
             guard let data = request?.pointee.data else { return }
-            Unmanaged<QueuedDatagram>.fromOpaque(data).takeRetainedValue().socket.handleSendCompletion(status)
+            Unmanaged<QueuedDatagram>.fromOpaque(data).takeRetainedValue().socket.handleSendCompletion(status: status)
         }
         if result < 0 { retained.release() }
         return result

@@ -1,8 +1,8 @@
 import ApusCLibuv
 public import Dispatch
 
-/// Returns freed memory that the allocator has retained to the operating system. After a million tasks, that is most of
-/// the process's memory.
+/// Returns to the operating system the freed memory that the allocator has retained. After a million tasks, such memory
+/// is most of the process's memory.
 ///
 /// Trimming can block concurrent allocations for tens of milliseconds, so it runs only once after each busy period,
 /// when the process has become idle.
@@ -29,8 +29,7 @@ public final class MemoryTrimmer: Sendable {
     /// Detects the end of a busy period from the CPU time that the process has used.
     struct IdleDetector: Sendable {
         static let interval = DispatchTimeInterval.seconds(10)
-        /// The CPU usage from which the process counts as busy, in thousandths of one CPU. The idle threshold has the
-        /// same unit.
+        /// The CPU usage at or above which the process counts as busy, in thousandths of one CPU.
         private static let busyThresholdPermille = 200
         private static let idleThresholdPermille = 50
 

@@ -4,5 +4,5 @@ import Synchronization
 final class Once: Sendable {
     private let isClaimed = Atomic<Bool>(false)
 
-    func claim() -> Bool { !isClaimed.exchange(true, ordering: .acquiringAndReleasing) }
+    func tryClaim() -> Bool { !isClaimed.exchange(true, ordering: .acquiringAndReleasing) }
 }

@@ -9,8 +9,8 @@ public struct OpenFileLimit: Hashable, Sendable {
 
     public init(limit: Int) { self.limit = limit }
 
-    /// The maximum number of client connections. The part of the limit that no share covers is left for the node
-    /// itself.
+    /// The maximum number of client connections, three eighths of the open file limit. Descriptors that no consumer's
+    /// share covers are left for the node itself.
     public var maxClientConnections: Int { limit * 3 / 8 }
     /// The maximum number of outbound connections that task handlers may open.
     public var maxOutboundConnections: Int { limit * 3 / 16 }
@@ -42,7 +42,7 @@ public struct OpenFileLimit: Hashable, Sendable {
         let wanted = min(limit.rlim_max, 65_536)
         if limit.rlim_cur < wanted {
             limit.rlim_cur = wanted
-            // Dropped: on failure, the unchanged limit is returned.
+            // Dropped: the error from `setrlimit`, because the caller then gets the unchanged limit.
             _ = setrlimit(resource, &limit)
         }
         return current

@@ -3,20 +3,24 @@ import ApusCLibuv
 /// Determines how many CPUs this process may use, from its affinity mask and its cgroup CPU quotas. In a container, the
 /// host may have many more.
 public enum Processors {
-    public static let available = availableCount(in: "")
+    public static let available = availableCPUCount(fileSystemRoot: "")
 
-    /// - Parameter root: The directory that contains `/proc` and `/sys`.
-    static func availableCount(in root: String) -> Int {
+    /// Returns the number of CPUs that this process may use, which is at least 1.
+    ///
+    /// - Parameter fileSystemRoot: The directory that contains `/proc` and `/sys`. Empty means the real root.
+    static func availableCPUCount(fileSystemRoot: String) -> Int {
         let affinityCount = Int(uv_available_parallelism())
-        let allowed = cgroupDirectories(in: root).compactMap { cpuQuota(of: $0, in: root) }.min()
+        let allowed = cgroupDirectories(fileSystemRoot: fileSystemRoot).compactMap {
+            cpuQuota(ofCgroup: $0, fileSystemRoot: fileSystemRoot)
+        }.min()
         return max(1, min(affinityCount, allowed ?? affinityCount))
     }
 
     /// Returns the directories of this process's cgroups and of all their ancestors, each of which may have a quota. A
     /// container's root cgroup may be listed under its path on the host.
-    private static func cgroupDirectories(in root: String) -> [String] {
+    private static func cgroupDirectories(fileSystemRoot: String) -> [String] {
         var directories: [String] = []
-        for line in readText("/proc/self/cgroup", in: root).split(separator: "\n") {
+        for line in readText(at: "/proc/self/cgroup", fileSystemRoot: fileSystemRoot).split(separator: "\n") {
             let parts = line.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false)
             guard parts.count == 3 else { continue }
             let mounts: [String]
@@ -28,7 +32,8 @@ public enum Processors {
                 continue
             }
             var names = parts[2].split(separator: "/")
-            // The cgroup is outside this process's cgroup namespace.
+            // A path with `..` means that the cgroup is outside this process's cgroup namespace, so only the root is
+            // checked.
             if names.contains("..") { names = [] }
             for length in 0...names.count {
                 let path = names.prefix(length).map { "/" + $0 }.joined()
@@ -39,11 +44,15 @@ public enum Processors {
     }
 
     /// Returns a cgroup's CPU quota in CPUs, rounded up. Returns nil if the cgroup has no quota.
-    private static func cpuQuota(of group: String, in root: String) -> Int? {
-        var numbers = readText(group + "/cpu.max", in: root).split(whereSeparator: \.isWhitespace).map { Double($0) }
+    private static func cpuQuota(ofCgroup group: String, fileSystemRoot: String) -> Int? {
+        var numbers = readText(at: group + "/cpu.max", fileSystemRoot: fileSystemRoot).split(
+            whereSeparator: \.isWhitespace
+        ).map { Double($0) }
         if numbers.isEmpty {
             numbers = ["quota", "period"].map { name in
-                readText(group + "/cpu.cfs_\(name)_us", in: root).split(whereSeparator: \.isWhitespace).first.flatMap {
+                readText(at: group + "/cpu.cfs_\(name)_us", fileSystemRoot: fileSystemRoot).split(
+                    whereSeparator: \.isWhitespace
+                ).first.flatMap {
                     Double($0)
                 }
             }
@@ -56,9 +65,9 @@ public enum Processors {
     }
 
     /// Returns a file's content, or an empty string if it cannot be read. Not every system has all cgroup files.
-    private static func readText(_ path: String, in root: String) -> String {
-        // Dropped: an unreadable file is treated as empty.
-        guard let bytes = try? DurableFile.read(root + path, upTo: 1 << 16) else { return "" }
+    private static func readText(at path: String, fileSystemRoot: String) -> String {
+        // Dropped: any read error, because an unreadable cgroup file is treated as having no quota.
+        guard let bytes = try? DurableFile.read(fileSystemRoot + path, upTo: 1 << 16) else { return "" }
         return String(decoding: bytes, as: UTF8.self)
     }
 }

@@ -28,13 +28,15 @@ public struct SystemError: Error, Hashable, Sendable, CustomStringConvertible {
         return "\(operation): \(reason) (\(name))" + (hint.isEmpty ? "" : "; \(hint)")
     }
 
-    /// Formats an error code with one of libuv's `_r` functions. The other variants leak memory for unknown codes.
+    /// Formats an error code with `uv_err_name_r` or `uv_strerror_r`. The variants without `_r` leak memory for unknown
+    /// codes.
     private static func errorText(
-        forCode code: Int32, using function: (Int32, UnsafeMutablePointer<CChar>?, Int) -> UnsafeMutablePointer<CChar>?
+        forCode code: Int32,
+        using libuvFormatter: (Int32, UnsafeMutablePointer<CChar>?, Int) -> UnsafeMutablePointer<CChar>?
     ) -> String {
         withUnsafeTemporaryAllocation(of: CChar.self, capacity: 128) { buffer in
             buffer.initialize(repeating: 0)
-            _ = function(-code, buffer.baseAddress, buffer.count)
+            _ = libuvFormatter(-code, buffer.baseAddress, buffer.count)
             let bytes = buffer.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }
             return String(decoding: bytes, as: UTF8.self)
         }
@@ -42,7 +44,7 @@ public struct SystemError: Error, Hashable, Sendable, CustomStringConvertible {
 }
 
 /// Throws if a libuv function returned a negative result.
-func checkUVResult(_ result: Int32, _ operation: @autoclosure () -> String) throws(SystemError) {
+func throwIfUVError(_ result: Int32, operation: @autoclosure () -> String) throws(SystemError) {
     guard result < 0 else { return }
     throw SystemError(operation: operation(), code: -result)
 }

@@ -12,7 +12,7 @@ extension [UInt8] {
         Swift.withUnsafeBytes(of: value.bigEndian) { append(contentsOf: $0) }
     }
 
-    mutating func overwrite(_ value: some FixedWidthInteger, at offset: Int) {
+    mutating func overwriteInteger(_ value: some FixedWidthInteger, at offset: Int) {
         withUnsafeMutableBytes { $0.storeBytes(of: value.bigEndian, toByteOffset: offset, as: type(of: value)) }
     }
 }

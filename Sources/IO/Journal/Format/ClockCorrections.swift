@@ -19,7 +19,7 @@ struct ClockCorrections: Hashable, Sendable {
         var microseconds: Int64
     }
 
-    /// The corrections, in ascending order of position.
+    /// The clock corrections, in ascending order of journal position.
     private var corrections: [Correction] = []
 
     init() {}
@@ -68,21 +68,24 @@ struct JournalClock {
     private let origin: (boottime: Instant, microseconds: UInt64)
     /// The most recently recorded offset from the wall clock, in microseconds.
     private(set) var recordedOffset: Int64 = 0
-    /// When the offset started to differ from `recordedOffset`. Nil if it does not differ.
+    /// When the offset from the wall clock started to differ from `recordedOffset`. Nil if it does not differ.
     private var differsSince: Instant?
 
     init(boottime: Instant, microseconds: UInt64) { origin = (boottime, microseconds) }
 
-    func microseconds(at boottime: Instant) -> UInt64 {
+    func microsecondsSince1970(at boottime: Instant) -> UInt64 {
         origin.microseconds &+ UInt64(max(0, (boottime - origin.boottime).nanoseconds) / 1000)
     }
 
-    /// Returns how many microseconds this clock is behind the wall clock, or nil if no new offset needs to be recorded.
+    /// Returns how many microseconds the journal's clock is behind the wall clock, or nil if no new offset needs to be
+    /// recorded.
     ///
-    /// Shortly after startup, this clock is assumed to be the wrong one. Later, the wall clock may be wrong instead, so
-    /// an offset is recorded only after it has persisted for `confirmationPeriod`.
-    mutating func unrecordedOffset(fromWallClock wall: UInt64, at boottime: Instant) -> Int64? {
-        let difference = Int64(clamping: wall).subtractingReportingOverflow(Int64(clamping: microseconds(at: boottime)))
+    /// Shortly after startup, a difference is assumed to mean that the wall clock has just been corrected, so it is
+    /// returned immediately. Later, the wall clock itself may be wrong, so a difference is returned only after it has
+    /// persisted for `confirmationPeriod`.
+    mutating func takeNewWallClockOffset(wallClockMicroseconds wall: UInt64, at boottime: Instant) -> Int64? {
+        let difference = Int64(clamping: wall).subtractingReportingOverflow(
+            Int64(clamping: microsecondsSince1970(at: boottime)))
         guard !difference.overflow, case let new = difference.partialValue,
             (new - recordedOffset).magnitude > UInt64(ClockCorrections.tolerance.nanoseconds / 1000)
         else {

@@ -39,7 +39,7 @@ enum GroupCodec {
         case records = 0
         case snapshotBegin = 1
         case snapshotEnd = 2
-        /// An empty group that only records the watermark.
+        /// An empty group whose only purpose is to record the position up to which the journal was synced.
         case watermark = 3
     }
 
@@ -59,7 +59,7 @@ enum GroupCodec {
         var store: StoreID
         var segment: UInt64
 
-        fileprivate func initialChecksum(_ offset: Int) -> CRC32C {
+        fileprivate func initialChecksum(forOffset offset: Int) -> CRC32C {
             var checksum = CRC32C()
             checksum.update(store.rawValue)
             checksum.update(segment)
@@ -81,23 +81,24 @@ enum GroupCodec {
     }
 
     /// Fills in the header of `group`, which must start with `headerBytes` placeholder bytes.
-    static func finalize(
-        _ group: inout [UInt8], kind: Kind, count: Int, durable: JournalPosition, writtenAt: UInt64, snapshot: UInt64,
+    static func fillInHeader(
+        of group: inout [UInt8], kind: Kind, recordCount: Int, durablePosition: JournalPosition, writtenAt: UInt64,
+        snapshotNumber: UInt64,
         location: Location, offset: Int
     ) {
         let body = group.withUnsafeBytes { CRC32C.checksum(of: $0.slice(headerBytes..<$0.count)) }
-        group.overwrite(magic, at: 0)
-        group.overwrite(body, at: 8)
-        group.overwrite(UInt32(group.count - headerBytes), at: 12)
-        group.overwrite(kind.rawValue, at: 16)
-        group.overwrite(UInt32(count), at: 20)
-        group.overwrite(durable.segment, at: 24)
-        group.overwrite(UInt64(durable.offset), at: 32)
-        group.overwrite(writtenAt, at: 40)
-        group.overwrite(snapshot, at: 48)
-        var checksum = location.initialChecksum(offset)
+        group.overwriteInteger(magic, at: 0)
+        group.overwriteInteger(body, at: 8)
+        group.overwriteInteger(UInt32(group.count - headerBytes), at: 12)
+        group.overwriteInteger(kind.rawValue, at: 16)
+        group.overwriteInteger(UInt32(recordCount), at: 20)
+        group.overwriteInteger(durablePosition.segment, at: 24)
+        group.overwriteInteger(UInt64(durablePosition.offset), at: 32)
+        group.overwriteInteger(writtenAt, at: 40)
+        group.overwriteInteger(snapshotNumber, at: 48)
+        var checksum = location.initialChecksum(forOffset: offset)
         group.withUnsafeBytes { checksum.update($0.slice(8..<headerBytes)) }
-        group.overwrite(checksum.value, at: 4)
+        group.overwriteInteger(checksum.value, at: 4)
     }
 
     // MARK: Reading
@@ -107,12 +108,13 @@ enum GroupCodec {
         var reason: String
         /// Whether an interrupted write can produce this flaw.
         var mayBeTornWrite = true
-        /// The group's header, if only the body is damaged.
+        /// The group's header if only the body is damaged, and otherwise nil.
         var header: Header?
     }
 
-    /// Returns the next offset at which the group magic occurs and a full header fits, or nil if there is none.
-    static func nextMagicOffset(_ file: UnsafeRawBufferPointer, from offset: Int) -> Int? {
+    /// Returns the first offset at or after `offset` that holds the magic number of a group and is followed by enough
+    /// bytes for a header. Returns nil if there is none.
+    static func offsetOfNextMagicNumber(in file: UnsafeRawBufferPointer, from offset: Int) -> Int? {
         var position = offset
         let end = file.count - headerBytes
         while position <= end, let base = file.baseAddress {
@@ -126,18 +128,19 @@ enum GroupCodec {
 
     /// Validates the group at `offset` and returns its header. Does not check the individual records.
     static func readHeader(
-        _ file: UnsafeRawBufferPointer, at offset: Int, location: Location, checkingBody: Bool = true
+        in file: UnsafeRawBufferPointer, at offset: Int, location: Location, checkingBody: Bool = true
     ) throws(Flaw) -> Header {
         guard file.count - offset >= headerBytes else {
             throw Flaw(reason: "the file ends inside a record group header")
         }
         guard file.integer(at: offset) == magic else { throw Flaw(reason: "expected the start of a record group") }
-        var checksum = location.initialChecksum(offset)
+        var checksum = location.initialChecksum(forOffset: offset)
         checksum.update(file.slice(offset + 8..<offset + headerBytes))
         guard file.integer(at: offset + 4) == checksum.value else {
             throw Flaw(reason: "checksum mismatch in a record group header")
         }
-        // The header checksum is valid, so the fields are as written. This version may still not support their values.
+        // The header checksum is valid, so the fields are not corrupt. They may still hold values that this release
+        // does not support.
         let length = Int(file.integer(at: offset + 12, as: UInt32.self))
         guard let kind = Kind(rawValue: file.integer(at: offset + 16)) else {
             throw Flaw(reason: "unknown record group type", mayBeTornWrite: false)
@@ -175,7 +178,7 @@ enum GroupCodec {
         }
 
         /// Returns the byte range of the next record, or nil after the last record.
-        mutating func next(in file: UnsafeRawBufferPointer) throws(Flaw) -> Range<Int>? {
+        mutating func nextRecordRange(in file: UnsafeRawBufferPointer) throws(Flaw) -> Range<Int>? {
             guard remainingRecords > 0 else {
                 guard position == end else { throw Self.lengthMismatch }
                 return nil

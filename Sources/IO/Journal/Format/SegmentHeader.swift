@@ -52,6 +52,8 @@ struct SegmentHeader: Equatable {
         return bytes
     }
 
+    /// Decodes and validates the header at the start of a segment file.
+    ///
     /// - Parameter number: The segment number from the file name, which the header must match.
     init(_ file: UnsafeRawBufferPointer, number: UInt64) throws(Flaw) {
         guard file.count >= Self.bytes else {

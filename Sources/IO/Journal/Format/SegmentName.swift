@@ -5,12 +5,12 @@ enum SegmentName {
 
     static func fileName(for segment: UInt64) -> String {
         let digits = String(segment, radix: 16)
-        return prefix + String(repeating: "0", count: 16 - digits.count) + digits  // Holds: 64 bits have 16 digits.
+        return prefix + String(repeating: "0", count: 16 - digits.count) + digits  // Holds: a 64-bit number has at most 16 hex digits.
     }
 
-    /// Returns the segment number in a file name, or nil if the file is not a segment. Valid numbers start at 1 and
-    /// always have a successor.
-    static func segmentNumber(of name: String) -> UInt64? {
+    /// Returns the segment number in a file name, or nil if the file is not a segment. Valid numbers are at least 1 and
+    /// below `UInt64.max`, so that they can be incremented.
+    static func segmentNumber(fromFileName name: String) -> UInt64? {
         guard name.hasPrefix(prefix), let number = UInt64(name.dropFirst(prefix.count), radix: 16),
             fileName(for: number) == name,
             (1..<UInt64.max).contains(number)

@@ -3,41 +3,41 @@ public import ApusPrimitives
 import Glibc
 
 extension DiskVolume {
-    /// Durably moves all journal segments and the files in `others` into a new subdirectory `damaged-<time>`. Deletes
+    /// Durably moves all journal segments and `additionalFiles` into a new subdirectory `damaged-<time>`. Deletes
     /// nothing. Implements `apus journal repair`.
     ///
-    /// The node then starts with an empty journal. It has lost data that it acknowledged, so it must not be mistaken
-    /// for the replica holder listed in the view. It therefore needs a **new store ID**: include the file that holds
-    /// the ID in `others`. Like a node with a new disk, it does not count as a replica until a view lists its new
-    /// store, and its peers restore its data. Data that no peer holds is lost, unless it is recovered from the
-    /// subdirectory.
+    /// The node then starts with an empty journal. Because the node has lost data that it acknowledged, the cluster
+    /// must no longer count it as a replica. The node therefore needs a **new store ID** (the identity of its data
+    /// directory): include the file that holds the ID in `additionalFiles`. Like a node with a new disk, the node
+    /// counts as a replica again only once the cluster view lists its new store ID, and its peers restore its data.
+    /// Data that no peer holds is lost, unless an operator recovers it from the subdirectory.
     ///
     /// A journal must not stay partly moved. If this method throws, call it again. The second call uses a new
-    /// subdirectory, and the two together hold the journal.
+    /// subdirectory, and the two subdirectories together hold the journal.
     ///
     /// - Parameters:
-    ///   - others: The names of additional files to move. Missing files are skipped.
+    ///   - additionalFiles: The names of other files to move. Missing files are skipped.
     ///   - time: The time used in the subdirectory's name.
     /// - Returns: The name of the subdirectory and of the files moved into it.
     public func quarantineJournal(
-        others: [String] = [], at time: Timestamp
+        additionalFiles: [String] = [], at time: Timestamp
     ) throws(SystemError) -> (directory: String, files: [String]) {
-        let existing = try list()
-        let segments = existing.filter { SegmentName.segmentNumber(of: $0) != nil }
-        let quarantine = try makeUniqueDirectory(
-            "damaged-" + WallTime(UInt64(max(0, time.milliseconds)) * 1000).compact)
-        // Move the store ID first, then the segments from oldest to newest. After an interruption, the remaining
-        // segments belong to another store or lack their start, so they are rejected and never mistaken for a complete
-        // journal.
-        let moved = others.filter(existing.contains)
-        try moveFiles(moved, toQuarantine: quarantine)
-        try moveFiles(segments, toQuarantine: quarantine)
+        let existing = try listFileNames()
+        let segments = existing.filter { SegmentName.segmentNumber(fromFileName: $0) != nil }
+        let quarantine = try createUniqueSubdirectory(
+            named: "damaged-" + WallTime(UInt64(max(0, time.milliseconds)) * 1000).compact)
+        // Move the store ID file first, then the segments from oldest to newest. If the move is interrupted, recovery
+        // rejects the remaining segments, because their store ID does not match or the first segments are missing. A
+        // partial journal is thus never mistaken for a complete one.
+        let moved = additionalFiles.filter(existing.contains)
+        try moveFiles(named: moved, toSubdirectory: quarantine)
+        try moveFiles(named: segments, toSubdirectory: quarantine)
         return (quarantine, moved + segments)
     }
 
-    private func moveFiles(_ names: [String], toQuarantine quarantine: String) throws(SystemError) {
-        for name in names {
-            try DurableFile.checkedSystemCall("move \(directory)/\(name) to \(quarantine)") {
+    private func moveFiles(named fileNames: [String], toSubdirectory quarantine: String) throws(SystemError) {
+        for name in fileNames {
+            try DurableFile.runSystemCallOrThrow("move \(directory)/\(name) to \(quarantine)") {
                 rename(directory + "/" + name, directory + "/" + quarantine + "/" + name)
             }
         }
@@ -45,7 +45,7 @@ extension DiskVolume {
         try DurableFile.sync(directory: directory)
     }
 
-    private func makeUniqueDirectory(_ name: String) throws(SystemError) -> String {
+    private func createUniqueSubdirectory(named name: String) throws(SystemError) -> String {
         var attempt = 1
         while true {
             let candidate = attempt == 1 ? name : "\(name)-\(attempt)"

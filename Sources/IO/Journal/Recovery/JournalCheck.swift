@@ -32,35 +32,38 @@ import ApusPrimitives
 struct JournalCheck {
     var rejection: JournalRejection?
     var truncation: JournalTruncation?
-    /// The truncation, unless it removes only the padding that every killed process leaves.
+    /// The incomplete write at the end of the journal that recovery truncates. Nil if nothing is truncated, or only the
+    /// zero padding that a killed process leaves behind.
     var tornTail: JournalTruncation? { last?.isPadded == true ? nil : truncation }
     /// The latest complete and intact snapshot. Nil if there is none.
     var snapshot: Snapshot?
-    /// The segments that are not superseded, in ascending order.
+    /// The segments that recovery replays, in ascending order. Excludes older segments that a snapshot has replaced.
     var segments: ArraySlice<SegmentScan> = []
     var superseded: ArraySlice<SegmentScan> = []
-    /// The last of `segments` that contains more than a header.
+    /// The last element of `segments` that contains more than a header. Nil if all segments are empty.
     var last: SegmentScan?
-    /// The empty segments after `last`.
+    /// The trailing segments that contain at most a header.
     var empty: ArraySlice<SegmentScan> = []
     var owner: StoreHolder?
-    /// The highest watermark recorded in any group.
+    /// The furthest position that any record group reports as synced to disk. Nil if there is no group.
     var highestWatermark: JournalPosition?
 
     struct Snapshot: Equatable {
         var number: UInt64
         var begin: JournalPosition
-        /// The position after the end marker.
+        /// The journal position just after the snapshot's end marker.
         var end: JournalPosition
     }
 
+    /// Validates the scanned segments of one journal.
+    ///
     /// - Parameters:
     ///   - scans: The scans of all segments, in ascending order.
-    ///   - expected: The required owner of the journal. If nil, the owner in the first intact header is used.
-    init(_ scans: [SegmentScan], expected: StoreHolder?) {
-        let headers = scans.compactMap { try? $0.header.get() }  // Dropped: damaged headers are handled below.
-        owner = expected ?? headers.first?.owner
-        snapshot = Self.lastSnapshot(scans)
+    ///   - expectedOwner: The required owner of the journal. If nil, the owner in the first intact header is used.
+    init(_ scans: [SegmentScan], expectedOwner: StoreHolder?) {
+        let headers = scans.compactMap { try? $0.header.get() }  // Dropped: header errors, which later checks report.
+        owner = expectedOwner ?? headers.first?.owner
+        snapshot = Self.lastCompleteSnapshot(in: scans)
         let first = scans.firstIndex { $0.number >= snapshot?.begin.segment ?? 0 } ?? scans.endIndex
         superseded = scans[..<first]
         segments = scans[first...]
@@ -68,15 +71,15 @@ struct JournalCheck {
         empty = segments[firstEmptyIndex...]
         last = segments[..<firstEmptyIndex].last
         highestWatermark = segments.lazy.flatMap(\.watermarks).max()
-        rejection = ownerOrVersionRejection(scans) ?? damageRejection()
+        rejection = rejectionForWrongOwnerOrVersion(in: scans) ?? rejectionForCorruptedData()
         guard rejection == nil else { return }
         if let last, last.end < last.bytes {
             truncation = JournalTruncation(file: last.file, offset: last.end, bytes: last.bytes - last.end)
         }
-        rejection = gapRejection()
+        rejection = rejectionForMissingSegments()
     }
 
-    private static func lastSnapshot(_ scans: [SegmentScan]) -> Snapshot? {
+    private static func lastCompleteSnapshot(in scans: [SegmentScan]) -> Snapshot? {
         var open: (number: UInt64, begin: JournalPosition)?
         var complete: Snapshot?
         for scan in scans {
@@ -93,7 +96,7 @@ struct JournalCheck {
         return complete
     }
 
-    private func ownerOrVersionRejection(_ scans: [SegmentScan]) -> JournalRejection? {
+    private func rejectionForWrongOwnerOrVersion(in scans: [SegmentScan]) -> JournalRejection? {
         for scan in scans {
             switch scan.header {
             case .success(let header):
@@ -107,7 +110,7 @@ struct JournalCheck {
         return nil
     }
 
-    private func gapRejection() -> JournalRejection? {
+    private func rejectionForMissingSegments() -> JournalRejection? {
         var next = snapshot?.begin.segment ?? 1
         for scan in segments {
             guard scan.number == next else {
@@ -121,7 +124,7 @@ struct JournalCheck {
         return nil
     }
 
-    private func damageRejection() -> JournalRejection? {
+    private func rejectionForCorruptedData() -> JournalRejection? {
         for scan in segments {
             guard let last, scan.number <= last.number else { break }
             let watermark = segments.lazy.flatMap(\.watermarks).filter { $0.segment == scan.number }.max()
@@ -149,17 +152,17 @@ struct JournalCheck {
 extension JournalCheck {
     /// Reads and validates every segment of `volume`, one at a time.
     init(
-        _ volume: any Volume, expected: StoreHolder?, checkingRecords: Bool
+        _ volume: any Volume, expectedOwner: StoreHolder?, checkingRecords: Bool
     ) throws(SystemError) {
         var scans: [SegmentScan] = []
-        var store = expected?.store
-        for name in try volume.list() {
-            guard let number = SegmentName.segmentNumber(of: name) else { continue }
+        var store = expectedOwner?.store
+        for name in try volume.listFileNames() {
+            guard let number = SegmentName.segmentNumber(fromFileName: name) else { continue }
             let content = try volume.read(name, upTo: Limits.journalFileBytes) ?? []
             let scan = SegmentScan(content, number: number, store: store, checkingRecords: checkingRecords)
             if store == nil, case .success(let header) = scan.header { store = header.owner.store }
             scans.append(scan)
         }
-        self.init(scans, expected: expected)
+        self.init(scans, expectedOwner: expectedOwner)
     }
 }

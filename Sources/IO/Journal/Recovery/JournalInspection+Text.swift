@@ -5,7 +5,7 @@ import Glibc
 extension JournalInspection {
     /// Returns a human-readable report: a table of the segments, and how recovery would treat them.
     ///
-    /// - Parameter unreadable: Descriptions of the contents that a starting node could not decode.
+    /// - Parameter unreadableFiles: One line of text for each stored item that a starting node could not decode.
     public func reportText(unreadableFiles: [String] = []) -> String {
         guard !segments.isEmpty else { return "No journal found. The node will create an empty one when it starts.\n" }
         var lines: [String] = []
@@ -41,7 +41,7 @@ extension JournalInspection {
             [
                 segment.file, String(segment.bytes), String(segment.groups), String(segment.records),
                 String(segment.recordBytes), segment.writtenAt.map { WallTime($0.lowerBound).text } ?? "-",
-                segment.writtenAt.map { WallTime($0.upperBound).text } ?? "-", Self.statusLabel(segment),
+                segment.writtenAt.map { WallTime($0.upperBound).text } ?? "-", Self.statusLabel(for: segment),
             ]
         }
         let numbers = 1...4
@@ -56,7 +56,7 @@ extension JournalInspection {
         }
     }
 
-    private static func statusLabel(_ segment: Segment) -> String {
+    private static func statusLabel(for segment: Segment) -> String {
         switch segment.role {
         case .superseded: "superseded"
         case .prepared: segment.flaw == nil ? "prepared" : "being prepared"
@@ -76,17 +76,18 @@ struct WallTime {
         gmtime_r(&seconds, &parts)
     }
 
-    private func zeroPadded(_ number: Int32, _ count: Int) -> String {
+    private func zeroPadded(_ number: Int32, toWidth width: Int) -> String {
         let text = String(number)
-        return String(repeating: "0", count: max(0, count - text.utf8.count)) + text
+        return String(repeating: "0", count: max(0, width - text.utf8.count)) + text
     }
 
     /// The time in RFC 3339 format, with milliseconds.
     var text: String {
         let day =
-            "\(zeroPadded(parts.tm_year + 1900, 4))-\(zeroPadded(parts.tm_mon + 1, 2))-\(zeroPadded(parts.tm_mday, 2))"
-        let time = "\(zeroPadded(parts.tm_hour, 2)):\(zeroPadded(parts.tm_min, 2)):\(zeroPadded(parts.tm_sec, 2))"
-        return "\(day)T\(time).\(zeroPadded(Int32(microseconds / 1000 % 1000), 3))Z"
+            "\(zeroPadded(parts.tm_year + 1900, toWidth: 4))-\(zeroPadded(parts.tm_mon + 1, toWidth: 2))-\(zeroPadded(parts.tm_mday, toWidth: 2))"
+        let time =
+            "\(zeroPadded(parts.tm_hour, toWidth: 2)):\(zeroPadded(parts.tm_min, toWidth: 2)):\(zeroPadded(parts.tm_sec, toWidth: 2))"
+        return "\(day)T\(time).\(zeroPadded(Int32(microseconds / 1000 % 1000), toWidth: 3))Z"
     }
 
     /// The time without hyphens and colons, for use in file names.

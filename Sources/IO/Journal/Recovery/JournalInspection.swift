@@ -5,19 +5,20 @@ public import ApusPrimitives
 public struct JournalInspection: Hashable, Sendable {
     public struct Segment: Hashable, Sendable {
         public let file: String
-        /// The length of the file.
+        /// The length of the segment file, in bytes.
         public let bytes: Int
-        /// The length of the file's intact prefix.
+        /// The number of undamaged bytes at the start of the segment file.
         public let intactBytes: Int
         public let groups: Int
         public let records: Int
-        /// The total size of the records, excluding headers.
+        /// The total size of the segment's records in bytes, excluding headers.
         public let recordBytes: Int
-        /// The times of the first and last group, in microseconds since 1970. Nil if the segment has no groups.
+        /// When the segment's first and last record groups were written, in microseconds since 1970. Nil if the segment
+        /// has no groups.
         public let writtenAt: ClosedRange<UInt64>?
         /// The damage found at offset `intactBytes`. Nil if the segment is intact.
         public let flaw: String?
-        /// The offset of the first intact group after the damage. Nil if there is none.
+        /// The file offset of the first intact record group after the damaged data. Nil if there is none.
         public let intactAfterFlaw: Int?
         public let role: Role
     }
@@ -30,7 +31,7 @@ public struct JournalInspection: Hashable, Sendable {
         case superseded
     }
 
-    /// The number and extent of the latest complete snapshot.
+    /// The sequence number and the start and end positions of the journal's latest complete snapshot.
     public struct Snapshot: Hashable, Sendable {
         public let number: UInt64
         public let begin: JournalPosition
@@ -41,18 +42,18 @@ public struct JournalInspection: Hashable, Sendable {
     public let owner: StoreHolder?
     public let segments: [Segment]
     public let snapshot: Snapshot?
-    /// The highest watermark recorded in an intact group. Nil if there is none.
+    /// The furthest position that an intact record group reports as synced to disk. Nil if there is no intact group.
     public let highestWatermark: JournalPosition?
-    /// The data that recovery would truncate. Nil if there is none.
+    /// The incomplete write at the end of the journal that recovery would truncate. Nil if there is none.
     public let tornTail: JournalTruncation?
     /// The reason why recovery would reject the journal. Nil if recovery would accept it.
     public let rejection: JournalRejection?
 
     /// Inspects the journal on `volume`. Blocks, and holds at most one segment in memory.
     ///
-    /// - Parameter expected: The required owner of the journal. Nil accepts any owner.
-    public init(_ volume: any Volume, expected: StoreHolder? = nil) throws(SystemError) {
-        let check = try JournalCheck(volume, expected: expected, checkingRecords: true)
+    /// - Parameter expectedOwner: The required owner of the journal. Nil accepts any owner.
+    public init(_ volume: any Volume, expectedOwner: StoreHolder? = nil) throws(SystemError) {
+        let check = try JournalCheck(volume, expectedOwner: expectedOwner, checkingRecords: true)
         owner = check.owner
         snapshot = check.snapshot.map { Snapshot(number: $0.number, begin: $0.begin, end: $0.end) }
         highestWatermark = check.highestWatermark

@@ -2,7 +2,7 @@ import ApusEventLoop
 public import ApusPrimitives
 import Glibc
 
-/// An entry found during recovery. Entries are reported in append order.
+/// A record or snapshot marker that recovery replays. Items are replayed in the order in which they were appended.
 public enum JournalItem: Sendable {
     /// A journal record.
     ///
@@ -23,11 +23,11 @@ public enum JournalItem: Sendable {
 /// The result of recovery, from which a `Journal` is opened.
 public struct RecoveredJournal: Hashable, Sendable {
     public let identity: StoreHolder
-    /// The torn tail that recovery truncated. Usually nil.
+    /// The incomplete write that recovery cut off the end of the journal. Nil if there was none.
     public let truncation: JournalTruncation?
     /// The number of records replayed.
     public let records: Int
-    /// The total size of the remaining segments.
+    /// The total size in bytes of the segments that remain after recovery.
     public var bytes: Int { segments.reduce(0) { $0 + $1.bytes } }
     /// Whether the journal is empty, because nothing was ever written or everything was truncated.
     public var isNew: Bool { last == nil }
@@ -37,18 +37,18 @@ public struct RecoveredJournal: Hashable, Sendable {
         var bytes: Int
     }
 
-    /// All remaining segments, including the prepared one.
+    /// All segments that remain after recovery, including an empty next segment that was created in advance.
     let segments: [Segment]
     /// The segment in which appending continues. Nil if there is none.
     let last: Segment?
-    /// The number of the empty segment after `last`, whose header is synced. Nil if there is none.
+    /// The number of the empty next segment that was created in advance, with its header synced. Nil if there is none.
     let prepared: UInt64?
-    /// Whether `last` has an older format version, so that new groups must go to the next segment.
+    /// Whether the last segment has an older format version, in which case new records must go to a new segment.
     let isLastOutdated: Bool
     /// The number of the last snapshot that was started, or 0 if there was none.
     let snapshot: UInt64
-    /// The size of the last complete snapshot. `bytesSinceSnapshot` counts the data after it, or all data if there is
-    /// no snapshot.
+    /// The size of the last complete snapshot in bytes, or 0 if there is none. `bytesSinceSnapshot` counts the bytes
+    /// written after that snapshot, or all bytes if there is no snapshot.
     let snapshotBytes: Int
     let bytesSinceSnapshot: Int
     let highestWatermark: JournalPosition?
@@ -58,7 +58,7 @@ public struct RecoveredJournal: Hashable, Sendable {
 /// A torn tail: the data that was still being written when the machine stopped.
 public struct JournalTruncation: Hashable, Sendable, CustomStringConvertible {
     public let file: String
-    /// The offset at which the file was truncated. If no group precedes it, the whole file was removed.
+    /// The offset at which the file was truncated. If no record group precedes this offset, the whole file was removed.
     public let offset: Int
     public let bytes: Int
 
@@ -68,46 +68,52 @@ public struct JournalTruncation: Hashable, Sendable, CustomStringConvertible {
 }
 
 extension Journal {
-    /// Replays the journal on `volume` and prepares it for appending. Blocks, and must be called before the loop runs.
+    /// Replays the journal on `volume` and prepares it for appending. Blocks, and must be called before the event loop
+    /// runs.
     ///
-    /// Recovery truncates a torn tail, removes superseded segments, and rewrites and syncs the newest groups, so that
-    /// every replayed item is durable. Each byte is read twice, first for validation and then for replay. At most one
-    /// segment is held in memory.
+    /// Recovery truncates an incomplete last write, removes the segments that a snapshot has replaced, and rewrites and
+    /// syncs the newest record groups, so that every replayed item is durable. Each byte is read twice, first for
+    /// validation and then for replay. At most one segment is held in memory.
     ///
     /// - Parameters:
     ///   - identity: The required owner of the journal. An empty directory is assigned to this owner.
-    ///   - item: Called for each item, in order. Discard the replayed items if recovery throws.
+    ///   - onReplayedItem: Called for each item, in order. Discard the replayed items if recovery throws.
     /// - Throws: `JournalRejection` if the journal is unusable, `SystemError` if the volume fails, or any error from
-    ///   `item`. The journal is unchanged, unless the volume failed during the final writes.
+    ///   `onReplayedItem`. The journal is unchanged, unless the volume failed during the final writes.
     public static func recover(
-        _ volume: any Volume, identity: StoreHolder, item: (JournalItem) throws -> Void
+        _ volume: any Volume, identity: StoreHolder, onReplayedItem: (JournalItem) throws -> Void
     ) throws -> RecoveredJournal {
-        let (check, clockCorrections, records) = try replayReadOnly(volume, identity: identity, item: item)
-        return try prepareForAppending(volume, identity, check, clockCorrections, records: records)
+        let (check, clockCorrections, records) = try replayReadOnly(
+            volume, identity: identity, onReplayedItem: onReplayedItem)
+        return try prepareForAppending(
+            on: volume, owner: identity, check: check, clockCorrections: clockCorrections, replayedRecordCount: records)
     }
 
     /// Replays the same items as `recover`, but does not modify the journal. Blocks.
     package static func replayReadOnly(
-        _ volume: any Volume, identity: StoreHolder, _ item: (JournalItem) throws -> Void
-    ) throws { _ = try replayReadOnly(volume, identity: identity, item: item) }
+        _ volume: any Volume, identity: StoreHolder, _ onReplayedItem: (JournalItem) throws -> Void
+    ) throws { _ = try replayReadOnly(volume, identity: identity, onReplayedItem: onReplayedItem) }
 
     private static func replayReadOnly(
-        _ volume: any Volume, identity: StoreHolder, item: (JournalItem) throws -> Void
+        _ volume: any Volume, identity: StoreHolder, onReplayedItem: (JournalItem) throws -> Void
     ) throws -> (JournalCheck, ClockCorrections, records: Int) {
-        let check = try JournalCheck(volume, expected: identity, checkingRecords: false)
+        let check = try JournalCheck(volume, expectedOwner: identity, checkingRecords: false)
         if let rejection = check.rejection { throw rejection }
         var records = 0
         let clockCorrections = ClockCorrections(
             try volume.read(ClockCorrections.file, upTo: Limits.journalClockFileBytes) ?? [])
         if let last = check.last {
             for scan in check.segments where scan.number <= last.number && !scan.isEmpty {
-                records += try replaySegment(scan, of: volume, identity, check.snapshot, clockCorrections, item)
+                records += try replaySegment(
+                    scan, of: volume, owner: identity, snapshot: check.snapshot, clockCorrections: clockCorrections,
+                    onReplayedItem: onReplayedItem)
             }
         }
         return (check, clockCorrections, records)
     }
 
-    /// Removes the prepared segments of an empty journal, so that it can be restarted under another identity. Blocks.
+    /// Removes the preallocated segment files of an empty journal, so that the directory can be used with another node
+    /// identity. Blocks.
     public static func removePreparedSegments(_ volume: any Volume, _ recovered: RecoveredJournal) throws {
         precondition(recovered.isNew, "Only an empty journal may be cleared.")
         guard !recovered.segments.isEmpty else { return }
@@ -117,8 +123,8 @@ extension Journal {
 
     /// Replays the items of one segment, and returns the number of records.
     private static func replaySegment(
-        _ scan: SegmentScan, of volume: any Volume, _ identity: StoreHolder, _ snapshot: JournalCheck.Snapshot?,
-        _ clockCorrections: ClockCorrections, _ item: (JournalItem) throws -> Void
+        _ scan: SegmentScan, of volume: any Volume, owner identity: StoreHolder, snapshot: JournalCheck.Snapshot?,
+        clockCorrections: ClockCorrections, onReplayedItem: (JournalItem) throws -> Void
     ) throws -> Int {
         guard let content = try volume.read(scan.file, upTo: Limits.journalFileBytes), content.count >= scan.end else {
             throw SystemError(
@@ -133,21 +139,22 @@ extension Journal {
             let group: GroupCodec.Header
             let records: [Range<Int>]
             do throws(GroupCodec.Flaw) {
-                (group, records) = try readGroup(content, at: offset, location)
+                (group, records) = try readRecordGroup(fromSegmentBytes: content, at: offset, location: location)
             } catch {
                 throw JournalRejection.damaged(file: scan.file, offset: offset, reason: error.reason)
             }
             switch group.kind {
             case .records, .watermark: break
             case .snapshotBegin:
-                try item(.snapshotBegan(number: group.snapshot, isComplete: group.snapshot == snapshot?.number))
-            case .snapshotEnd: try item(.snapshotEnded(number: group.snapshot))
+                try onReplayedItem(
+                    .snapshotBegan(number: group.snapshot, isComplete: group.snapshot == snapshot?.number))
+            case .snapshotEnd: try onReplayedItem(.snapshotEnded(number: group.snapshot))
             }
             let writtenAt = clockCorrections.correctedTimestamp(
                 group.writtenAt, at: JournalPosition(segment: scan.number, offset: offset))
             for range in records {
                 let position = JournalPosition(segment: scan.number, offset: range.lowerBound)
-                try item(
+                try onReplayedItem(
                     .record(
                         bytes: content[range], format: format, writtenAt: writtenAt, position: position))
             }
@@ -157,18 +164,18 @@ extension Journal {
         return recordCount
     }
 
-    /// Returns the header of the group at `offset` and the byte ranges of its records. The first pass verified the
-    /// body's checksum. This pass verifies each record's checksum, because the file has been read again.
-    private static func readGroup(
-        _ content: [UInt8], at offset: Int, _ location: GroupCodec.Location
+    /// Returns the header of the record group at `offset` and the byte ranges of its records. Verifies each record's
+    /// checksum, because the file has been read from disk again since recovery validated it.
+    private static func readRecordGroup(
+        fromSegmentBytes content: [UInt8], at offset: Int, location: GroupCodec.Location
     ) throws(GroupCodec.Flaw) -> (GroupCodec.Header, [Range<Int>]) {
         try content.withUnsafeBytes { file in
             Result { () throws(GroupCodec.Flaw) in
-                let group = try GroupCodec.readHeader(file, at: offset, location: location, checkingBody: false)
+                let group = try GroupCodec.readHeader(in: file, at: offset, location: location, checkingBody: false)
                 var reader = GroupCodec.RecordReader(of: group, at: offset)
                 var records: [Range<Int>] = []
                 records.reserveCapacity(group.count)
-                while let range = try reader.next(in: file) { records.append(range) }
+                while let range = try reader.nextRecordRange(in: file) { records.append(range) }
                 return (group, records)
             }
         }.get()
@@ -178,8 +185,8 @@ extension Journal {
     /// is durable before the segments that it supersedes are removed, and empty segments are removed from last to
     /// first, so that no gap remains.
     private static func prepareForAppending(
-        _ volume: any Volume, _ identity: StoreHolder, _ check: JournalCheck, _ clockCorrections: ClockCorrections,
-        records: Int
+        on volume: any Volume, owner identity: StoreHolder, check: JournalCheck, clockCorrections: ClockCorrections,
+        replayedRecordCount: Int
     ) throws(SystemError) -> RecoveredJournal {
         var content = check.segments.dropLast(check.empty.count).map {
             RecoveredJournal.Segment(number: $0.number, bytes: $0.bytes)
@@ -193,12 +200,14 @@ extension Journal {
                 operations.append(.truncate(truncation.file, to: truncation.offset))
                 content.append(RecoveredJournal.Segment(number: last.number, bytes: truncation.offset))
             } else {
-                // The segment has no groups left, so remove it. It is recreated later with reserved space.
+                // The segment has no record groups left, so remove the file. The journal recreates it later with
+                // reserved disk space.
                 segmentsToRemove.insert(last.number, at: 0)
             }
         }
         if let last = content.last {
-            // Data beyond the last watermark may exist only in the page cache, left by a process whose sync failed.
+            // Data that no group reports as synced may exist only in the page cache, if the previous process's sync
+            // failed. Rewrite that data so that it reaches the disk.
             let known = check.highestWatermark.flatMap { $0.segment == last.number ? $0.offset : nil } ?? 0
             let file = SegmentName.fileName(for: last.number)
             if known < last.bytes { operations.append(.rewrite(file, from: known)) }
@@ -218,7 +227,7 @@ extension Journal {
         if !operations.isEmpty { try volume.performBlocking(operations) }
 
         let end = content.last.map { JournalPosition(segment: $0.number, offset: $0.bytes) }
-        // Groups that this process writes need no clock correction yet.
+        // Records that this process writes start with a wall-clock correction of zero.
         let known = clockCorrections
         var clockCorrections = clockCorrections
         clockCorrections.addCorrection(
@@ -226,7 +235,7 @@ extension Journal {
         clockCorrections.removeCorrections(before: JournalPosition(segment: content.first?.number ?? 1, offset: 0))
         if clockCorrections != known { try volume.replaceBlocking(ClockCorrections.file, with: clockCorrections.bytes) }
         let segments = content + (prepared.map { [.init(number: $0, bytes: SegmentHeader.bytes)] } ?? [])
-        func bytesBetween(_ from: JournalPosition, _ to: JournalPosition?) -> Int {
+        func byteCount(from: JournalPosition, to: JournalPosition?) -> Int {
             guard let to, from < to else { return 0 }
             let between = content.filter { (from.segment..<to.segment).contains($0.number) }
             return between.reduce(0) { $0 + $1.bytes } - from.offset + to.offset
@@ -236,11 +245,12 @@ extension Journal {
             $0.number == content.last?.number && $0.format != Format.current
         }
         return RecoveredJournal(
-            identity: identity, truncation: check.tornTail, records: records, segments: segments, last: content.last,
+            identity: identity, truncation: check.tornTail, records: replayedRecordCount, segments: segments,
+            last: content.last,
             prepared: prepared, isLastOutdated: isLastOutdated,
             snapshot: (check.superseded + check.segments).flatMap(\.snapshotMarkers).map(\.number).max() ?? 0,
-            snapshotBytes: check.snapshot.map { bytesBetween($0.begin, $0.end) } ?? 0,
-            bytesSinceSnapshot: bytesBetween(check.snapshot?.end ?? begin, end),
+            snapshotBytes: check.snapshot.map { byteCount(from: $0.begin, to: $0.end) } ?? 0,
+            bytesSinceSnapshot: byteCount(from: check.snapshot?.end ?? begin, to: end),
             highestWatermark: check.highestWatermark,
             clockCorrections: clockCorrections)
     }

@@ -7,7 +7,7 @@ public enum JournalRejection: Error, Hashable, Sendable, CustomStringConvertible
     case damaged(file: String, offset: Int, reason: String)
     /// Segments that were durable are missing.
     case missing(from: UInt64, to: UInt64)
-    /// The journal belongs to another node, or to another store of this node.
+    /// The journal belongs to another node, or to another data directory (store ID) of this node.
     case foreign(file: String, owner: StoreHolder, expected: StoreHolder)
     /// The journal was written in a newer format than this version supports.
     case unsupportedVersion(file: String, version: Int, known: Int)

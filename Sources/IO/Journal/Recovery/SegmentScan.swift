@@ -7,70 +7,73 @@ struct SegmentScan {
         var isBegin: Bool
         var number: UInt64
         var offset: Int
-        /// The end offset of the marker's group.
+        /// The file offset just after the record group that holds the marker.
         var end: Int
     }
 
     var number: UInt64
-    /// The length of the file.
+    /// The length of the segment file, in bytes.
     var bytes: Int
     var header: Result<SegmentHeader, SegmentHeader.Flaw>
     /// The offset up to which all groups are intact. Equals `bytes` if the whole file is intact, and 0 if the header is
     /// damaged.
     var end = 0
-    /// The reason why there is no intact group at `end`. Nil if the file ends there.
+    /// The damage found at offset `end`. Nil if the file ends there or the segment header is damaged.
     var flaw: GroupCodec.Flaw?
-    /// Whether all bytes from `end` on are zeros.
+    /// Whether the intact record groups are followed only by zero padding.
     var isPadded = false
-    /// The offset of the first intact group after `end`. Nil if there is none.
+    /// The file offset of the first intact record group after the damaged data. Nil if there is none.
     var intactAfterFlaw: Int?
-    /// The highest watermark per segment found in intact group headers, including headers after the flaw.
+    /// The furthest position in each segment that this file's intact group headers report as synced. Includes headers
+    /// that follow damaged data.
     var watermarks: [JournalPosition] = []
     var snapshotMarkers: [SnapshotMarker] = []
     var groups = 0
     var records = 0
-    /// The total size of the records, excluding headers.
+    /// The total size of the segment's records in bytes, excluding headers.
     var recordBytes = 0
-    /// The times of the first and last group, in microseconds since 1970.
+    /// When the first and last record groups were written, in microseconds since 1970. Nil if there are no groups.
     var writtenAt: ClosedRange<UInt64>?
 
     var file: String { SegmentName.fileName(for: number) }
     /// The segment's format version, or 0 if its header is damaged.
-    var format: UInt16 { (try? header.get().format) ?? 0 }  // Dropped: the flaw is kept in `header`.
+    var format: UInt16 { (try? header.get().format) ?? 0 }  // Dropped: the error, which `header` still holds.
     /// Whether the file contains at most a header.
     var isEmpty: Bool { bytes <= SegmentHeader.bytes }
 
+    /// Scans the contents of one segment file.
+    ///
     /// - Parameters:
-    ///   - store: The store ID with which groups are validated if the segment header is damaged.
-    ///   - checkingRecords: Whether to verify the checksum of each record as well.
+    ///   - store: The store ID with which record groups are validated if the segment header is damaged.
+    ///   - checkingRecords: Whether to verify each record's checksum in addition to each group's checksum.
     init(_ content: [UInt8], number: UInt64, store: StoreID?, checkingRecords: Bool) {
         self.number = number
         bytes = content.count
         header = .failure(.damaged(""))
         content.withUnsafeBytes { file in
             header = Result { () throws(SegmentHeader.Flaw) in try SegmentHeader(file, number: number) }
-            let intact = try? header.get()  // Dropped: the flaw is kept in `header`.
+            let intact = try? header.get()  // Dropped: the error, which `header` still holds.
             guard let store = intact?.owner.store ?? store else { return }
             let location = GroupCodec.Location(store: store, segment: number)
             if intact != nil {
                 end = SegmentHeader.bytes
-                readGroups(file, location, checkingRecords)
+                scanIntactGroups(in: file, location: location, checkingRecords: checkingRecords)
             }
             guard end < bytes else { return }
             isPadded = end > SegmentHeader.bytes && file[end...].allSatisfy { $0 == 0 }
-            scanForHeadersAfterDamage(in: file, location)
+            scanForGroupHeadersAfterDamage(in: file, location: location)
         }
     }
 
-    private mutating func readGroups(
-        _ file: UnsafeRawBufferPointer, _ location: GroupCodec.Location, _ checkingRecords: Bool
+    private mutating func scanIntactGroups(
+        in file: UnsafeRawBufferPointer, location: GroupCodec.Location, checkingRecords: Bool
     ) {
         while end < bytes {
             do throws(GroupCodec.Flaw) {
-                let group = try GroupCodec.readHeader(file, at: end, location: location)
+                let group = try GroupCodec.readHeader(in: file, at: end, location: location)
                 if checkingRecords {
                     var records = GroupCodec.RecordReader(of: group, at: end)
-                    while try records.next(in: file) != nil {}
+                    while try records.nextRecordRange(in: file) != nil {}
                 }
                 recordIntactGroup(group)
             } catch {
@@ -98,21 +101,23 @@ struct SegmentScan {
         end = next
     }
 
-    private mutating func recordWatermark(_ durable: JournalPosition) {
-        if let index = watermarks.firstIndex(where: { $0.segment == durable.segment }) {
-            watermarks[index].offset = max(watermarks[index].offset, durable.offset)
+    private mutating func recordWatermark(_ syncedPosition: JournalPosition) {
+        if let index = watermarks.firstIndex(where: { $0.segment == syncedPosition.segment }) {
+            watermarks[index].offset = max(watermarks[index].offset, syncedPosition.offset)
         } else {
-            watermarks.append(durable)
+            watermarks.append(syncedPosition)
         }
     }
 
-    /// Searches the rest of the file for group headers. Their watermarks are valid even if their bodies are damaged.
-    private mutating func scanForHeadersAfterDamage(in file: UnsafeRawBufferPointer, _ location: GroupCodec.Location) {
+    /// Searches the file after the damaged data for group headers. An intact header shows how far the journal had been
+    /// synced, even if the group's body is damaged.
+    private mutating func scanForGroupHeadersAfterDamage(in file: UnsafeRawBufferPointer, location: GroupCodec.Location)
+    {
         var position = end + 1
-        while let candidate = GroupCodec.nextMagicOffset(file, from: position) {
+        while let candidate = GroupCodec.offsetOfNextMagicNumber(in: file, from: position) {
             position = candidate
             do throws(GroupCodec.Flaw) {
-                let group = try GroupCodec.readHeader(file, at: position, location: location)
+                let group = try GroupCodec.readHeader(in: file, at: position, location: location)
                 recordWatermark(group.durable)
                 if intactAfterFlaw == nil { intactAfterFlaw = position }
                 position = group.endOffset(from: position)

@@ -2,14 +2,14 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// The system calls that tests can replace to inject failures. Each returns -1 and sets `errno` on error, as in its man
-/// page.
+/// The system calls that tests can replace to inject failures. `write`, `writeAt`, `sync` and `reserve` return -1 and
+/// set `errno` on error.
 struct SystemCalls: Sendable {
     var write: @Sendable (Int32, UnsafeRawPointer?, Int) -> Int = { Glibc.write($0, $1, $2) }
     var writeAt: @Sendable (Int32, UnsafeRawPointer?, Int, Int) -> Int = { pwrite($0, $1, $2, $3) }
     var ring: @Sendable (EventLoop) -> WriteRing? = { WriteRing(on: $0) }
     var sync: @Sendable (Int32) -> Int32 = { fdatasync($0) }
-    var reserve: @Sendable (Int, Int32) -> Int32 = { DurableFile.reserveSpace($0, for: $1) }
+    var reserve: @Sendable (Int, Int32) -> Int32 = { DurableFile.reserveSpace(bytes: $0, for: $1) }
     /// Returns the bytes available to this process on the file system of an open file, or nil if unknown.
     var freeBytes: @Sendable (Int32) -> Int? = { descriptor in
         var status = statvfs()
@@ -39,7 +39,7 @@ final class DirectoryFiles: @unchecked Sendable {
 
     deinit { for file in openFiles { close(file.descriptor) } }
 
-    func path(_ name: String) -> String { directory + "/" + name }
+    func path(of fileName: String) -> String { directory + "/" + fileName }
 
     // MARK: - Reading
 
@@ -59,55 +59,59 @@ final class DirectoryFiles: @unchecked Sendable {
                 guard code == 0 else { throw SystemError(operation: "list \(directory)", code: code) }
                 return names.filter { !$0.hasSuffix(DurableFile.temporarySuffix) }.sorted()
             }
-            let name = withUnsafeBytes(of: &entry.pointee.d_name) { bytes in
+            let fileName = withUnsafeBytes(of: &entry.pointee.d_name) { bytes in
                 String(decoding: bytes.prefix { $0 != 0 }, as: UTF8.self)
             }
             var type = Int32(entry.pointee.d_type)
             if type == Int32(DT_UNKNOWN) {
                 var status = stat()
-                try DurableFile.checkedSystemCall("stat \(path(name))") { lstat(path(name), &status) }
+                try DurableFile.runSystemCallOrThrow("stat \(path(of: fileName))") {
+                    lstat(path(of: fileName), &status)
+                }
                 type = status.st_mode & S_IFMT == S_IFREG ? Int32(DT_REG) : Int32(DT_DIR)
             }
-            if type == Int32(DT_REG) { names.append(name) }
+            if type == Int32(DT_REG) { names.append(fileName) }
         }
     }
 
-    func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
-        let path = path(name)
-        return try Self.withFile(path) { descriptor, length throws(SystemError) in
-            guard length <= limit else {
+    func read(_ fileName: String, upTo maxBytes: Int) throws(SystemError) -> [UInt8]? {
+        let path = path(of: fileName)
+        return try Self.withFileOpenForReading(at: path) { descriptor, length throws(SystemError) in
+            guard length <= maxBytes else {
                 throw SystemError(
-                    operation: "read \(path)", code: EFBIG, advice: "the size limit is \(limit) bytes")
+                    operation: "read \(path)", code: EFBIG, advice: "the size limit is \(maxBytes) bytes")
             }
-            return try Self.read(path, descriptor, from: 0, count: length)
+            return try Self.read(path, descriptor: descriptor, from: 0, count: length)
         }
     }
 
     /// Reads up to `count` bytes at `offset`, or returns nil if the file does not exist. Thread-safe.
     static func read(_ path: String, from offset: Int, count: Int) throws(SystemError) -> [UInt8]? {
-        try withFile(path) { descriptor, length throws(SystemError) in
-            try read(path, descriptor, from: offset, count: min(count, max(0, length - offset)))
+        try withFileOpenForReading(at: path) { descriptor, length throws(SystemError) in
+            try read(path, descriptor: descriptor, from: offset, count: min(count, max(0, length - offset)))
         }
     }
 
     /// Opens a file for reading and calls `body` with its descriptor and length. Returns nil if the file does not
     /// exist.
-    private static func withFile(
-        _ path: String, _ body: (_ descriptor: Int32, _ length: Int) throws(SystemError) -> [UInt8]
+    private static func withFileOpenForReading(
+        at path: String, _ body: (_ descriptor: Int32, _ length: Int) throws(SystemError) -> [UInt8]
     ) throws(SystemError) -> [UInt8]? {
         let descriptor: Int32
-        do throws(SystemError) { descriptor = try DurableFile.open(path, O_RDONLY | O_CLOEXEC) } catch {
+        do throws(SystemError) {
+            descriptor = try DurableFile.openDescriptor(at: path, flags: O_RDONLY | O_CLOEXEC)
+        } catch {
             if error.code == ENOENT { return nil }
             throw error
         }
         defer { close(descriptor) }
         var status = stat()
-        try DurableFile.checkedSystemCall("stat \(path)") { fstat(descriptor, &status) }
+        try DurableFile.runSystemCallOrThrow("stat \(path)") { fstat(descriptor, &status) }
         return try body(descriptor, Int(status.st_size))
     }
 
     private static func read(
-        _ path: String, _ descriptor: Int32, from offset: Int, count length: Int
+        _ path: String, descriptor: Int32, from offset: Int, count length: Int
     ) throws(SystemError) -> [UInt8] {
         var failure: Int32 = 0
         let bytes = [UInt8](unsafeUninitializedCapacity: length) { buffer, count in
@@ -132,43 +136,46 @@ final class DirectoryFiles: @unchecked Sendable {
 
     func perform(_ operation: FileOperation) throws(SystemError) {
         switch operation {
-        case .create(let name, let byteCount): try create(name, reserving: byteCount)
-        case .append(let name, let bytes): try append(bytes, to: name)
-        case .pad(let name, let limit):
-            if padded == nil { padded = PaddedFile(name, at: path(name), upTo: limit, calls: calls) }
-        case .truncate(let name, let length): try truncate(name, to: length)
-        case .rewrite(let name, let offset): try rewrite(name, from: offset)
-        case .sync(let name): try sync(name)
-        case .rename(let name, let new):
-            closeCachedDescriptor(name)
-            closeCachedDescriptor(new)
-            try retryingSystemCall("rename \(path(name)) to \(path(new))") { Glibc.rename(path(name), path(new)) }
-        case .remove(let name):
-            closeCachedDescriptor(name)
-            try retryingSystemCall("remove \(path(name))") { unlink(path(name)) }
+        case .create(let fileName, let byteCount): try createFile(named: fileName, reserving: byteCount)
+        case .append(let fileName, let bytes): try append(bytes, to: fileName)
+        case .pad(let fileName, let maxBytes):
+            if padded == nil { padded = PaddedFile(fileName, at: path(of: fileName), upTo: maxBytes, calls: calls) }
+        case .truncate(let fileName, let length): try truncate(fileName, to: length)
+        case .rewrite(let fileName, let offset): try rewriteInPlace(fileName, from: offset)
+        case .sync(let fileName): try syncToDisk(fileName)
+        case .rename(let fileName, let new):
+            closeCachedDescriptor(of: fileName)
+            closeCachedDescriptor(of: new)
+            try callRetryingIfInterrupted(describedAs: "rename \(path(of: fileName)) to \(path(of: new))") {
+                Glibc.rename(path(of: fileName), path(of: new))
+            }
+        case .remove(let fileName):
+            closeCachedDescriptor(of: fileName)
+            try callRetryingIfInterrupted(describedAs: "remove \(path(of: fileName))") { unlink(path(of: fileName)) }
         case .syncDirectory: try DurableFile.sync(directory: directory)
         }
     }
 
-    private func create(_ name: String, reserving byteCount: Int) throws(SystemError) {
-        closeCachedDescriptor(name)
-        let descriptor = try DurableFile.open(path(name), O_WRONLY | O_APPEND | O_CREAT | O_EXCL | O_CLOEXEC)
+    private func createFile(named fileName: String, reserving byteCount: Int) throws(SystemError) {
+        closeCachedDescriptor(of: fileName)
+        let descriptor = try DurableFile.openDescriptor(
+            at: path(of: fileName), flags: O_WRONLY | O_APPEND | O_CREAT | O_EXCL | O_CLOEXEC)
         do throws(SystemError) {
-            if byteCount > 0 { try reserveSpace(byteCount, for: descriptor, name) }
+            if byteCount > 0 { try reserveSpace(byteCount, for: descriptor, fileName: fileName) }
         } catch {
             close(descriptor)
-            unlink(path(name))
+            unlink(path(of: fileName))
             throw error
         }
-        cacheDescriptor(name, descriptor)
+        addToDescriptorCache(fileName: fileName, descriptor: descriptor)
     }
 
-    /// Reserves disk space for a file, unless the free space is clearly insufficient. A failing attempt temporarily
-    /// takes all free space, so concurrent writes of small files, such as this node's view, would find the disk full.
-    private func reserveSpace(_ byteCount: Int, for descriptor: Int32, _ name: String) throws(SystemError) {
-        try checkFreeSpace(byteCount, on: descriptor, for: path(name))
+    /// Reserves disk space for a file. Throws without trying if the disk clearly has too little free space, because a
+    /// failing reservation briefly takes all free space, which would make concurrent writes of small files fail.
+    private func reserveSpace(_ byteCount: Int, for descriptor: Int32, fileName: String) throws(SystemError) {
+        try requireFreeSpace(byteCount, on: descriptor, for: path(of: fileName))
         do throws(SystemError) {
-            try retryingSystemCall("reserve \(byteCount) bytes for \(path(name))") {
+            try callRetryingIfInterrupted(describedAs: "reserve \(byteCount) bytes for \(path(of: fileName))") {
                 calls.reserve(byteCount, descriptor)
             }
         } catch {
@@ -177,7 +184,7 @@ final class DirectoryFiles: @unchecked Sendable {
         }
     }
 
-    private func checkFreeSpace(_ byteCount: Int, on descriptor: Int32, for path: String) throws(SystemError) {
+    private func requireFreeSpace(_ byteCount: Int, on descriptor: Int32, for path: String) throws(SystemError) {
         let margin = min(Limits.volumeMarginBytes, byteCount / 16)
         guard let available = calls.freeBytes(descriptor), available < byteCount + margin else { return }
         throw SystemError(
@@ -186,9 +193,9 @@ final class DirectoryFiles: @unchecked Sendable {
     }
 
     /// Throws if the disk currently has no space for a file of `byteCount` bytes.
-    func checkFreeSpace(_ byteCount: Int) throws(SystemError) {
+    func requireFreeSpace(_ byteCount: Int) throws(SystemError) {
         try withDirectoryDescriptor { descriptor throws(SystemError) in
-            try checkFreeSpace(byteCount, on: descriptor, for: directory)
+            try requireFreeSpace(byteCount, on: descriptor, for: directory)
         }
     }
 
@@ -198,14 +205,14 @@ final class DirectoryFiles: @unchecked Sendable {
     private func withDirectoryDescriptor<Value>(_ body: (Int32) throws(SystemError) -> Value) throws(SystemError)
         -> Value
     {
-        let descriptor = try DurableFile.open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        let descriptor = try DurableFile.openDescriptor(at: directory, flags: O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         defer { close(descriptor) }
         return try body(descriptor)
     }
 
-    private func append(_ bytes: [UInt8], to name: String) throws(SystemError) {
-        if let padded, padded.name == name { return try padded.append(bytes) }
-        let descriptor = try descriptor(of: name)
+    private func append(_ bytes: [UInt8], to fileName: String) throws(SystemError) {
+        if let padded, padded.name == fileName { return try padded.append(bytes) }
+        let descriptor = try cachedOrOpenedDescriptor(of: fileName)
         var position = 0
         while position < bytes.count {
             let count = bytes.withUnsafeBytes {
@@ -214,31 +221,34 @@ final class DirectoryFiles: @unchecked Sendable {
             if count > 0 {
                 position += count
             } else if count == 0 {
-                // A zero-length write has never been observed on a file, but must not count as progress.
-                throw SystemError(operation: "write \(path(name))", code: EIO, advice: "nothing was written")
+                // A write that returns 0 has never been observed on a file. Treat it as an error, because retrying
+                // could loop forever.
+                throw SystemError(operation: "write \(path(of: fileName))", code: EIO, advice: "nothing was written")
             } else {
                 let code = errno
-                if code != EINTR { throw SystemError(operation: "write \(path(name))", code: code) }
+                if code != EINTR { throw SystemError(operation: "write \(path(of: fileName))", code: code) }
             }
         }
     }
 
-    /// Truncates a file. Truncation also frees the space reserved past the end of the file, so that space is reserved
-    /// again: task outcomes need it when the disk is full.
-    private func truncate(_ name: String, to length: Int) throws(SystemError) {
-        if padded?.name == name { padded = nil }
-        let descriptor = try descriptor(of: name)
+    /// Truncates a file, and then reserves its disk space again, because truncation also frees the space reserved past
+    /// the end of the file. The journal needs that space to record task outcomes when the disk is full.
+    private func truncate(_ fileName: String, to length: Int) throws(SystemError) {
+        if padded?.name == fileName { padded = nil }
+        let descriptor = try cachedOrOpenedDescriptor(of: fileName)
         var before = stat()
-        try retryingSystemCall("stat \(path(name))") { fstat(descriptor, &before) }
-        try retryingSystemCall("truncate \(path(name))") { ftruncate(descriptor, off_t(length)) }
+        try callRetryingIfInterrupted(describedAs: "stat \(path(of: fileName))") { fstat(descriptor, &before) }
+        try callRetryingIfInterrupted(describedAs: "truncate \(path(of: fileName))") {
+            ftruncate(descriptor, off_t(length))
+        }
         let byteCount = Int(before.st_blocks) * 512
-        // Dropped: the journal does not rely on reserved space in a truncated file.
+        // Dropped: a failed reservation, because the journal does not rely on reserved space in a truncated file.
         if byteCount > Int(before.st_size) + Limits.paddingBytes { _ = calls.reserve(byteCount, descriptor) }
     }
 
     /// Rewrites a file in place from `offset` on. Opens a separate descriptor, because the cached ones always append.
-    private func rewrite(_ name: String, from offset: Int) throws(SystemError) {
-        let descriptor = try DurableFile.open(path(name), O_RDWR | O_CLOEXEC)
+    private func rewriteInPlace(_ fileName: String, from offset: Int) throws(SystemError) {
+        let descriptor = try DurableFile.openDescriptor(at: path(of: fileName), flags: O_RDWR | O_CLOEXEC)
         defer { close(descriptor) }
         var chunk = [UInt8](repeating: 0, count: 1 << 18)
         var position = offset
@@ -247,7 +257,7 @@ final class DirectoryFiles: @unchecked Sendable {
             if count == 0 { return }
             if count < 0 {
                 let code = errno
-                guard code == EINTR else { throw SystemError(operation: "read \(path(name))", code: code) }
+                guard code == EINTR else { throw SystemError(operation: "read \(path(of: fileName))", code: code) }
                 continue
             }
             var written = 0
@@ -260,17 +270,17 @@ final class DirectoryFiles: @unchecked Sendable {
                     written += more
                 } else {
                     let code = more == 0 ? EIO : errno
-                    guard code == EINTR else { throw SystemError(operation: "write \(path(name))", code: code) }
+                    guard code == EINTR else { throw SystemError(operation: "write \(path(of: fileName))", code: code) }
                 }
             }
             position += count
         }
     }
 
-    private func sync(_ name: String) throws(SystemError) {
-        let descriptor = try descriptor(of: name)
+    private func syncToDisk(_ fileName: String) throws(SystemError) {
+        let descriptor = try cachedOrOpenedDescriptor(of: fileName)
         do throws(SystemError) {
-            try retryingSystemCall("sync \(path(name))") { calls.sync(descriptor) }
+            try callRetryingIfInterrupted(describedAs: "sync \(path(of: fileName))") { calls.sync(descriptor) }
         } catch {
             // After a failed sync, the page cache still holds the unwritten data as if it were on disk. Drop the cache
             // so that the next process reads the disk's actual content. If that fails, recovery rewrites the data.
@@ -279,7 +289,9 @@ final class DirectoryFiles: @unchecked Sendable {
         }
     }
 
-    private func retryingSystemCall(_ operation: @autoclosure () -> String, _ body: () -> Int32) throws(SystemError) {
+    private func callRetryingIfInterrupted(describedAs operation: @autoclosure () -> String, _ body: () -> Int32)
+        throws(SystemError)
+    {
         while true {
             if body() == 0 { return }
             let code = errno
@@ -289,25 +301,25 @@ final class DirectoryFiles: @unchecked Sendable {
 
     // MARK: - Descriptors
 
-    private func descriptor(of name: String) throws(SystemError) -> Int32 {
-        if let index = openFiles.firstIndex(where: { $0.name == name }) {
+    private func cachedOrOpenedDescriptor(of fileName: String) throws(SystemError) -> Int32 {
+        if let index = openFiles.firstIndex(where: { $0.name == fileName }) {
             let file = openFiles.remove(at: index)
             openFiles.append(file)
             return file.descriptor
         }
-        let descriptor = try DurableFile.open(path(name), O_WRONLY | O_APPEND | O_CLOEXEC)
-        cacheDescriptor(name, descriptor)
+        let descriptor = try DurableFile.openDescriptor(at: path(of: fileName), flags: O_WRONLY | O_APPEND | O_CLOEXEC)
+        addToDescriptorCache(fileName: fileName, descriptor: descriptor)
         return descriptor
     }
 
-    private func cacheDescriptor(_ name: String, _ descriptor: Int32) {
+    private func addToDescriptorCache(fileName: String, descriptor: Int32) {
         if openFiles.count == Limits.volumeDescriptors { close(openFiles.removeFirst().descriptor) }
-        openFiles.append((name, descriptor))
+        openFiles.append((fileName, descriptor))
     }
 
-    private func closeCachedDescriptor(_ name: String) {
-        if padded?.name == name { padded = nil }
-        guard let index = openFiles.firstIndex(where: { $0.name == name }) else { return }
+    private func closeCachedDescriptor(of fileName: String) {
+        if padded?.name == fileName { padded = nil }
+        guard let index = openFiles.firstIndex(where: { $0.name == fileName }) else { return }
         close(openFiles.remove(at: index).descriptor)
     }
 }

@@ -25,9 +25,11 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     private var isBusy = false
     private lazy var ring = loop.flatMap(files.calls.ring)
 
+    /// Creates a volume for an existing directory.
+    ///
     /// - Parameters:
     ///   - directory: The directory that contains the files.
-    ///   - loop: The loop on which `replace` and `perform` are called. If nil, those methods trap.
+    ///   - loop: The event loop on which the asynchronous methods are called. If nil, those methods trap.
     ///   - usesIOUring: If false, all writes use the thread pool, and no io_uring system call is made.
     public convenience init(_ directory: String, on loop: EventLoop? = nil, usesIOUring: Bool = true) {
         var calls = SystemCalls()
@@ -45,12 +47,12 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     // MARK: - Blocking
 
     /// Throws if the disk currently has no space for a file of `byteCount` bytes.
-    public func checkFreeSpace(_ byteCount: Int) throws(SystemError) { try files.checkFreeSpace(byteCount) }
+    public func requireFreeSpace(_ byteCount: Int) throws(SystemError) { try files.requireFreeSpace(byteCount) }
 
-    public func list() throws(SystemError) -> [String] { try files.listFileNames() }
+    public func listFileNames() throws(SystemError) -> [String] { try files.listFileNames() }
 
-    public func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
-        try files.read(name, upTo: limit)
+    public func read(_ fileName: String, upTo maxBytes: Int) throws(SystemError) -> [UInt8]? {
+        try files.read(fileName, upTo: maxBytes)
     }
 
     public func performBlocking(_ operations: [FileOperation]) throws(SystemError) {
@@ -58,25 +60,25 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         for operation in operations { try files.perform(operation) }
     }
 
-    public func replaceBlocking(_ name: String, with bytes: [UInt8]) throws(SystemError) {
-        try DurableFile.replace(files.path(name), with: bytes, reservesSpace: true)
+    public func replaceBlocking(_ fileName: String, with bytes: [UInt8]) throws(SystemError) {
+        try DurableFile.replaceFile(at: files.path(of: fileName), with: bytes, reservesSpace: true)
     }
 
     // MARK: - On the loop
 
     public func replace(
-        _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
+        _ fileName: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
     ) {
         guard let store else { preconditionFailure("This volume was created without an event loop.") }
-        store.replaceFile(files.path(name), with: bytes, completion: completion)
+        store.replaceFile(files.path(of: fileName), with: bytes, completion: completion)
     }
 
-    public func load(
-        _ name: String, from offset: Int, count: Int,
+    public func readRange(
+        of fileName: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
     ) {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
-        let path = files.path(name)
+        let path = files.path(of: fileName)
         loop.offload {
             Result { () throws(SystemError) in try DirectoryFiles.read(path, from: offset, count: count) }
         } completion: {
@@ -84,12 +86,12 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         }
     }
 
-    public func freeBytes(completion: @escaping @Sendable (Int?) -> Void) {
+    public func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void) {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         loop.offload { [files] in
             Result { () throws(SystemError) in try files.freeBytes() }
         } completion: {
-            completion((try? $0.get()) ?? nil)  // Dropped: nil means that the free space is unknown.
+            completion((try? $0.get()) ?? nil)  // Dropped: the I/O error; nil reports the free space as unknown.
         }
     }
 
@@ -108,9 +110,9 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     private func startOperations(_ operations: [FileOperation], _ completion: @escaping Completion) {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         isBusy = true
-        if startRingWrite(operations, completion) { return }
-        // The job returns a failed operation and its index as a value, so `offload` fails only if the job never
-        // started.
+        if tryStartIOUringWrite(operations, completion) { return }
+        // The job wraps a failed file operation in `.success`, so a `.failure` from `offload` always means that the job
+        // never started.
         loop.offload { [files] () -> Result<FileFailure?, SystemError> in
             for (index, operation) in operations.enumerated() {
                 do throws(SystemError) { try files.perform(operation) } catch {
@@ -120,24 +122,25 @@ public final class DiskVolume: Volume, @unchecked Sendable {
             return .success(nil)
         } completion: { [self] result in
             switch result {
-            case .success(let failure): completeOperations(failure, completion)
-            case .failure(let error): completeOperations(FileFailure(index: 0, error: error), completion)
+            case .success(let failure): finishOperationsAndStartNext(failure: failure, completion)
+            case .failure(let error):
+                finishOperationsAndStartNext(failure: FileFailure(index: 0, error: error), completion)
             }
         }
     }
 
-    /// Performs an append to the padded file and its sync as a single io_uring write. Returns false if the write was
-    /// not started.
-    private func startRingWrite(_ operations: [FileOperation], _ completion: @escaping Completion) -> Bool {
+    /// Starts an append to the zero-padded file and the following sync as a single io_uring write. Returns false if the
+    /// operations do not qualify or the write could not be started.
+    private func tryStartIOUringWrite(_ operations: [FileOperation], _ completion: @escaping Completion) -> Bool {
         guard let file = files.padded, operations.count == 2, case .append(file.name, let bytes) = operations[0],
             case .sync(file.name) = operations[1], let ring
         else { return false }
-        return file.append(bytes, by: ring) { [self] error in
-            completeOperations(error.map { FileFailure(index: 0, error: $0) }, completion)
+        return file.tryStartAppending(bytes, using: ring) { [self] error in
+            finishOperationsAndStartNext(failure: error.map { FileFailure(index: 0, error: $0) }, completion)
         }
     }
 
-    private func completeOperations(_ failure: FileFailure?, _ completion: Completion) {
+    private func finishOperationsAndStartNext(failure: FileFailure?, _ completion: Completion) {
         isBusy = false
         if !pendingCalls.isEmpty {
             let next = pendingCalls.removeFirst()

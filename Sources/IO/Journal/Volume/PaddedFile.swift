@@ -23,7 +23,7 @@ final class PaddedFile: @unchecked Sendable {
     private let path: String
     private let calls: SystemCalls
     private let descriptor: Int32
-    /// The offset at which padding ends, because no disk space is reserved beyond it.
+    /// The file offset beyond which no padding is written, because no disk space is reserved there.
     private let limit: Int
     /// The end offset of the appended data.
     private var end = 0
@@ -32,17 +32,20 @@ final class PaddedFile: @unchecked Sendable {
     /// The block-aligned write buffer. It starts with the content of the file's last, partial block.
     private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Limits.paddingBytes, alignment: blockBytes)
 
-    /// Opens the file for direct I/O. Blocks. Returns nil if the file system does not support that or would not benefit
-    /// from padding.
+    /// Opens the file for direct I/O. Blocks. Returns nil if the file system does not support direct I/O or would not
+    /// benefit from padding.
     init?(_ name: String, at path: String, upTo limit: Int, calls: SystemCalls) {
         (self.name, self.path, self.limit, self.calls) = (name, path, limit, calls)
         descriptor = open(path, O_RDWR | O_CLOEXEC | WriteRing.directFlag)
-        guard descriptor >= 0, Self.supportedFileSystems.contains(NetworkFileSystem.magicNumber(of: path)) else {
+        guard descriptor >= 0,
+            Self.supportedFileSystems.contains(NetworkFileSystem.fileSystemMagicNumber(forDirectory: path))
+        else {
             return nil
         }
         end = lseek(descriptor, 0, SEEK_END)
         length = end
-        // This read also fails if the disk's block size is larger than `blockBytes`.
+        // Read the last block into the buffer. The read also serves as a check: it fails if the disk's block size is
+        // larger than `blockBytes`.
         guard end > 0,
             pread(descriptor, buffer.baseAddress, Self.blockBytes, (end - 1) / Self.blockBytes * Self.blockBytes)
                 >= max(1, lastBlockBytes)
@@ -60,7 +63,7 @@ final class PaddedFile: @unchecked Sendable {
 
     /// Appends bytes, blocking the calling thread. The data is durable only after the file is synced.
     func append(_ bytes: [UInt8]) throws(SystemError) {
-        // Padding ahead of large appends would only double the amount written.
+        // Large appends get no new padding, because padding would double the amount of data written.
         let addsPadding = !fitsInPadding(bytes) && bytes.count <= Limits.paddingBytes / 8
         var remaining = bytes[...]
         while !remaining.isEmpty {
@@ -72,24 +75,31 @@ final class PaddedFile: @unchecked Sendable {
                 let count = calls.writeAt(
                     descriptor, blocks.baseAddress?.advanced(by: written), blocks.count - written,
                     lastBlockOffset + written)
-                guard count > 0 || count < 0 && errno == EINTR else { throw writeError(count < 0 ? errno : EIO) }
+                guard count > 0 || count < 0 && errno == EINTR else {
+                    throw makeWriteError(errorCode: count < 0 ? errno : EIO)
+                }
                 written += max(0, count)
             }
             length = max(length, lastBlockOffset + written)
-            advanceEnd(by: part.count)
+            advanceEndOffset(by: part.count)
             remaining = remaining.dropFirst(part.count)
         }
     }
 
-    /// Appends bytes durably through io_uring, if they fit into the existing padding. Must be called on the loop.
+    /// Starts a durable append through io_uring, if the bytes fit into the existing padding. Must be called on the
+    /// event loop.
     ///
     /// - Returns: False if the write was not started.
-    func append(_ bytes: [UInt8], by ring: WriteRing, completion: @escaping (SystemError?) -> Void) -> Bool {
+    func tryStartAppending(_ bytes: [UInt8], using ring: WriteRing, completion: @escaping (SystemError?) -> Void)
+        -> Bool
+    {
         guard fitsInPadding(bytes) else { return false }
         let blocks = copyIntoPaddedBlocks(bytes[...], atLeast: 0)
-        return ring.write(blocks, to: descriptor, at: lastBlockOffset) { [self, count = bytes.count] result in
-            guard result == blocks.count else { return completion(writeError(result < 0 ? Int32(-result) : EIO)) }
-            advanceEnd(by: count)
+        return ring.tryStartWrite(blocks, to: descriptor, at: lastBlockOffset) { [self, count = bytes.count] result in
+            guard result == blocks.count else {
+                return completion(makeWriteError(errorCode: result < 0 ? Int32(-result) : EIO))
+            }
+            advanceEndOffset(by: count)
             completion(nil)
         }
     }
@@ -98,9 +108,11 @@ final class PaddedFile: @unchecked Sendable {
     private func fitsInPadding(_ bytes: [UInt8]) -> Bool { end + bytes.count <= length }
 
     /// Copies `bytes` into the buffer and returns whole, zero-padded blocks, starting with the file's last block.
-    private func copyIntoPaddedBlocks(_ bytes: ArraySlice<UInt8>, atLeast least: Int) -> UnsafeRawBufferPointer {
+    private func copyIntoPaddedBlocks(_ bytes: ArraySlice<UInt8>, atLeast minimumByteCount: Int)
+        -> UnsafeRawBufferPointer
+    {
         let used = lastBlockBytes + bytes.count
-        let count = (max(used, least) + Self.blockBytes - 1) / Self.blockBytes * Self.blockBytes
+        let count = (max(used, minimumByteCount) + Self.blockBytes - 1) / Self.blockBytes * Self.blockBytes
         bytes.withUnsafeBytes {
             UnsafeMutableRawBufferPointer(rebasing: buffer[lastBlockBytes..<used]).copyMemory(from: $0)
         }
@@ -108,7 +120,7 @@ final class PaddedFile: @unchecked Sendable {
         return UnsafeRawBufferPointer(rebasing: buffer[..<count])
     }
 
-    private func advanceEnd(by count: Int) {
+    private func advanceEndOffset(by count: Int) {
         let used = lastBlockBytes + count
         end += count
         if used > lastBlockBytes {
@@ -116,5 +128,7 @@ final class PaddedFile: @unchecked Sendable {
         }
     }
 
-    private func writeError(_ code: Int32) -> SystemError { SystemError(operation: "write \(path)", code: code) }
+    private func makeWriteError(errorCode code: Int32) -> SystemError {
+        SystemError(operation: "write \(path)", code: code)
+    }
 }

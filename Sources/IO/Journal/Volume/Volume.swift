@@ -8,34 +8,33 @@ public protocol Volume: AnyObject, Sendable {
     // MARK: Blocking operations, for use before the loop runs
 
     /// Returns the names of all files, in ascending order.
-    func list() throws(SystemError) -> [String]
+    func listFileNames() throws(SystemError) -> [String]
 
-    /// Returns a file's content, or nil if the file does not exist. Throws EFBIG if the file is larger than `limit`
-    /// bytes.
-    func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]?
+    /// Returns a file's content, or nil if the file does not exist. Throws EFBIG if the file is larger than `maxBytes`.
+    func read(_ fileName: String, upTo maxBytes: Int) throws(SystemError) -> [UInt8]?
 
     /// Performs the operations like `perform`, but blocks until they have completed.
     func performBlocking(_ operations: [FileOperation]) throws(SystemError)
 
     /// Durably replaces or creates a small file. On return, `bytes` are durable. If this method throws, the old content
     /// remains.
-    func replaceBlocking(_ name: String, with bytes: [UInt8]) throws(SystemError)
+    func replaceBlocking(_ fileName: String, with bytes: [UInt8]) throws(SystemError)
 
     // MARK: Asynchronous operations, whose completion runs once on the loop after the call returns
 
-    /// Durably replaces or creates a small file. Of the contents submitted while the same file is being written, only
-    /// the newest is written next, and all waiting callers are notified together.
+    /// Durably replaces or creates a small file. If several calls arrive while the file is being written, only the
+    /// newest content is written next, and all of those calls complete together.
     func replace(
-        _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void)
+        _ fileName: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void)
 
     /// Reads up to `count` bytes at `offset`. The result is shorter at the end of the file, and nil if the file does
-    /// not exist. Does not wait for `perform`, so use it only for files that no longer change.
-    func load(
-        _ name: String, from offset: Int, count: Int,
+    /// not exist. The read is not ordered with pending writes, so use it only for files that no longer change.
+    func readRange(
+        of fileName: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)
 
     /// Reports the free disk space in bytes, or nil if unknown.
-    func freeBytes(completion: @escaping @Sendable (Int?) -> Void)
+    func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void)
 
     /// Performs the operations in order, and stops at the first failure. Concurrent calls are serialized.
     func perform(
@@ -54,8 +53,9 @@ public enum FileOperation: Hashable, Sendable {
     case pad(String, upTo: Int)
     /// Truncates the file to the given length.
     case truncate(String, to: Int)
-    /// Rewrites the file in place from the given offset. After a failed sync, the kernel considers the data written, so
-    /// the next process could read it from the page cache although no sync would ever write it to disk.
+    /// Rewrites the file's existing bytes from the given offset, so that the next sync writes them to disk. This is
+    /// needed after a failed sync, because the kernel then keeps the data in the page cache but never tries to write it
+    /// again.
     case rewrite(String, from: Int)
     /// Makes the file's content durable (fdatasync).
     case sync(String)

@@ -31,18 +31,18 @@ extension Journal {
     ///
     /// - Returns: False if a snapshot is already in progress, superseded segments are still being removed, or the
     ///   journal has failed or is closed.
-    public func beginSnapshot() -> Bool {
+    public func tryBeginSnapshot() -> Bool {
         guard canBeginSnapshot else { return false }
         snapshots.last += 1
         snapshots.current = SnapshotState.Current(number: snapshots.last)
         enqueue(PendingGroup(.snapshotBegin, begunAt: scheduler.now, snapshot: snapshots.last))
-        scheduleFlush()
+        scheduleNextStep()
         return true
     }
 
-    /// Writes the snapshot's end marker, which is synced under every policy. Once the marker is durable, all segments
-    /// before the one with the begin marker are removed. Traps if no snapshot is open, unless the journal has failed or
-    /// is closed.
+    /// Writes the snapshot's end marker, which is synced under every sync policy. Once the marker is durable, all
+    /// segments that precede the snapshot are removed. Does nothing if the journal has failed or is closed, and
+    /// otherwise traps if no snapshot is open.
     public func endSnapshot() {
         guard failure == nil, lifecycle == .open else { return }
         guard let current = snapshots.current, !current.isEnding else {
@@ -50,14 +50,14 @@ extension Journal {
         }
         snapshots.current?.isEnding = true
         enqueue(PendingGroup(.snapshotEnd, begunAt: scheduler.now, snapshot: current.number))
-        scheduleFlush()
+        scheduleNextStep()
     }
 
     /// Abandons the open snapshot, if any. Its records stay in the journal, without an end marker, until a later
     /// snapshot completes.
     public func abandonSnapshot() { if isSnapshotOpen { snapshots.current = nil } }
 
-    /// Whether `beginSnapshot` has been called and the snapshot has been neither ended nor abandoned.
+    /// Whether a snapshot has begun and has been neither ended nor abandoned.
     public var isSnapshotOpen: Bool { snapshots.current.map { !$0.isEnding } ?? false }
 
     private var canBeginSnapshot: Bool {
@@ -65,13 +65,13 @@ extension Journal {
     }
 
     /// Records that the begin marker of snapshot `number` was written at the end of the active segment.
-    func handleSnapshotBeginWritten(_ number: UInt64) {
+    func recordBeginMarkerWritten(ofSnapshot number: UInt64) {
         guard snapshots.current?.number == number, let activeSegment = disk.activeSegment else { return }
         snapshots.current?.begin = (activeSegment.number, Int(clamping: counters.bytes))
     }
 
     /// Completes snapshot `number` once its end marker is durable, and marks the earlier segments for removal.
-    func handleSnapshotEndDurable(_ number: UInt64) {
+    func completeDurableSnapshot(number: UInt64) {
         guard let current = snapshots.current, current.number == number, let begin = current.begin else { return }
         snapshots.current = nil
         snapshots.lastBytes = Int(clamping: counters.bytes) - begin.written

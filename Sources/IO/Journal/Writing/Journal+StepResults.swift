@@ -4,38 +4,38 @@ import Glibc
 
 /// Handles the success or failure of each journal step.
 extension Journal {
-    func handleSuccess(_ step: Step, duration: Duration) {
+    func recordSuccess(of step: Step, duration: Duration) {
         switch step {
         case .truncate:
             disk.needsTruncation = false
             disk.isPadded = false
             disk.isReserved = false
-            recordSync(duration)
-            // Switch to the prepared segment, whose space is reserved. Without one, retry when space may have been
-            // freed.
+            recordCompletedSync(duration: duration)
+            // Continue in the next segment if it is already prepared, because its disk space is reserved. Otherwise
+            // retry later, when space may have been freed.
             if disk.prepared != nil, disk.end.offset > SegmentHeader.bytes {
                 disk.isExhausted = true
             } else {
-                scheduleRetry(.write)
+                scheduleRetry(of: .write)
             }
         case .remove:
             disk.obsolete.removeFirst()
-            deferredSteps = []  // The removal freed disk space.
+            deferredSteps = []  // Space was freed, so retry the deferred steps now.
         case .discard: disk.isNextDirty = false
         case .prepare(let number):
             disk.prepared = number
-            updateDiskShortage { $0.blocksNextSegment = false }
-        case .write(let isSynced): handleGroupWritten(isSynced: isSynced, duration: duration)
-        case .sync: recordSync(duration)
+            modifyDiskFullState { $0.blocksNextSegment = false }
+        case .write(let isSynced): completeWrittenGroup(isSynced: isSynced, duration: duration)
+        case .sync: recordCompletedSync(duration: duration)
         }
     }
 
-    private func handleGroupWritten(isSynced: Bool, duration: Duration) {
+    private func completeWrittenGroup(isSynced: Bool, duration: Duration) {
         let group = queue.removeFirst()
         isFirstFinalized = false
         bufferedBytes -= group.bytes.count
         waiters -= group.completions.count
-        if group.kind == .snapshotBegin { handleSnapshotBeginWritten(group.snapshot) }
+        if group.kind == .snapshotBegin { recordBeginMarkerWritten(ofSnapshot: group.snapshot) }
         disk.watermark = disk.durable
         disk.growActiveSegment(by: group.bytes.count)
         if group.kind != .watermark { disk.contentEnd = disk.end }
@@ -44,17 +44,17 @@ extension Journal {
         counters.records += UInt64(group.count)
         snapshots.bytesSinceLast += group.bytes.count
         if isSynced {
-            recordSync(duration)
+            recordCompletedSync(duration: duration)
         } else {
             disk.isUnsynced = true
             scheduleSync()
         }
-        if group.kind == .snapshotEnd { handleSnapshotEndDurable(group.snapshot) }
-        updateDiskShortage { $0.blocksNextGroup = false }
+        if group.kind == .snapshotEnd { completeDurableSnapshot(number: group.snapshot) }
+        modifyDiskFullState { $0.blocksNextGroup = false }
         for completion in group.completions { completion(true) }
     }
 
-    private func recordSync(_ duration: Duration) {
+    private func recordCompletedSync(duration: Duration) {
         disk.durable = disk.end
         disk.isUnsynced = false
         isSyncDue = false
@@ -67,44 +67,44 @@ extension Journal {
         counters.syncTimes.add(duration)
     }
 
-    func handleFailure(_ step: Step, _ failure: FileFailure) {
+    func retryOrFailJournal(after step: Step, failure: FileFailure) {
         let error = failure.error
         let isOutOfSpace = error.code == ENOSPC || error.code == EDQUOT
-        // After a failed sync, the state of the unsynced data is unknown, so recovery is possible only if all of it is
-        // still in memory.
+        // A failed sync leaves all unsynced data in an unknown state. The journal can retry only if it still holds all
+        // of that data in memory.
         let isRecoverable = isOutOfSpace && (failure.index == 0 || !disk.isUnsynced)
         switch step {
         case .truncate:
-            guard isRecoverable else { return fail(error) }
-            scheduleRetry(.write)
+            guard isRecoverable else { return failAndClose(with: error) }
+            scheduleRetry(of: .write)
         case .remove, .discard:
-            if failure.index == 0, error.code == ENOENT { return handleSuccess(step, duration: .zero) }
-            guard isOutOfSpace else { return fail(error) }
-            scheduleRetry(step.isRemoval ? .remove : .reserve)
+            if failure.index == 0, error.code == ENOENT { return recordSuccess(of: step, duration: .zero) }
+            guard isOutOfSpace else { return failAndClose(with: error) }
+            scheduleRetry(of: step.isRemoval ? .remove : .reserve)
         case .prepare:
             let alreadyExists = failure.index == 0 && error.code == EEXIST
-            guard isOutOfSpace || alreadyExists else { return fail(error) }
+            guard isOutOfSpace || alreadyExists else { return failAndClose(with: error) }
             disk.isNextDirty = failure.index > 0 || alreadyExists
-            scheduleRetry(.reserve)
-            if isOutOfSpace { updateDiskShortage(error: error) { $0.blocksNextSegment = true } }
+            scheduleRetry(of: .reserve)
+            if isOutOfSpace { modifyDiskFullState(error: error) { $0.blocksNextSegment = true } }
         case .write:
-            guard isRecoverable else { return fail(error) }
+            guard isRecoverable else { return failAndClose(with: error) }
             isFirstFinalized = false
             disk.needsTruncation = true
-            updateDiskShortage(error: error) { $0.blocksNextGroup = true }
-        case .sync: return fail(error)
+            modifyDiskFullState(error: error) { $0.blocksNextGroup = true }
+        case .sync: return failAndClose(with: error)
         }
         if isOutOfSpace { counters.outOfSpaceErrors += 1 }
     }
 
-    private func updateDiskShortage(error: SystemError? = nil, _ change: (inout Shortage) -> Void) {
+    private func modifyDiskFullState(error: SystemError? = nil, _ change: (inout Shortage) -> Void) {
         let before = shortage.isFull
         change(&shortage)
         guard shortage.isFull != before else { return }
         if shortage.isFull, let error { observe(.full(error)) } else { observe(.spaceAvailable) }
     }
 
-    private func fail(_ error: SystemError) {
+    private func failAndClose(with error: SystemError) {
         failure = error
         observe(.failed(error))
         transitionToClosed()

@@ -18,20 +18,21 @@ extension Journal {
         bufferedBytes += group.bytes.count
     }
 
-    /// Schedules a flush at the end of this turn, so that all records appended during the turn share one group.
-    func scheduleFlush() {
+    /// Schedules the next disk operation for the end of this event loop turn, so that all records appended during the
+    /// turn are written as one group.
+    func scheduleNextStep() {
         guard !isFlushScheduled, !isBusy else { return }
         isFlushScheduled = true
-        scheduler.execute(in: .write) { [self] in flush() }
+        scheduler.execute(in: .write) { [self] in performNextStepIfIdle() }
     }
 
-    func flush() {
+    func performNextStepIfIdle() {
         isFlushScheduled = false
         guard !isBusy, failure == nil, lifecycle != .closed else { return }
         if let step = nextStep() {
             perform(step)
         } else if queue.isEmpty {
-            handleEmptyQueue()
+            writeWatermarkOrFinishClosing()
         } else if lifecycle == .closing {
             transitionToClosed()  // The disk is full, and closing cannot wait for space.
         }
@@ -48,13 +49,13 @@ extension Journal {
         guard !disk.needsTruncation else { return nil }
         if let group = queue.first {
             guard !deferredSteps.contains(.write) else { return nil }
-            if needsNextSegment(group) {
+            if needsNextSegment(for: group) {
                 guard disk.prepared != nil else { return nil }
                 if disk.isUnsynced { return .sync }
                 if disk.isPadded { return .truncate }
                 disk.activatePreparedSegment()
             }
-            return .write(syncing: requiresSync(group))
+            return .write(syncing: requiresSync(afterWriting: group))
         }
         if disk.isUnsynced, isSyncDue || lifecycle == .closing { return .sync }
         return nil
@@ -73,14 +74,14 @@ extension Journal {
         return activeSegment.bytes >= settings.segmentBytes / 2
     }
 
-    private func needsNextSegment(_ group: PendingGroup) -> Bool {
+    private func needsNextSegment(for group: PendingGroup) -> Bool {
         guard let activeSegment = disk.activeSegment else { return true }
         guard activeSegment.bytes > SegmentHeader.bytes else { return false }
         return disk.isExhausted || activeSegment.bytes + group.bytes.count > settings.segmentBytes
             || (group.kind == .snapshotBegin && disk.prepared != nil)
     }
 
-    private func requiresSync(_ group: PendingGroup) -> Bool {
+    private func requiresSync(afterWriting group: PendingGroup) -> Bool {
         settings.sync == .always || isSyncDue || lifecycle == .closing || group.kind == .snapshotEnd
     }
 
@@ -90,17 +91,17 @@ extension Journal {
         isBusy = true
         if case .remove = step { wasLastStepRemoval = true } else { wasLastStepRemoval = false }
         let startedAt = scheduler.now
-        volume.perform(operations(of: step)) { [self] result in
+        volume.perform(prepareFileOperations(for: step)) { [self] result in
             isBusy = false
             switch result {
-            case .success: handleSuccess(step, duration: scheduler.now - startedAt)
-            case .failure(let failure): handleFailure(step, failure)
+            case .success: recordSuccess(of: step, duration: scheduler.now - startedAt)
+            case .failure(let failure): retryOrFailJournal(after: step, failure: failure)
             }
-            scheduleFlush()
+            scheduleNextStep()
         }
     }
 
-    private func operations(of step: Step) -> [FileOperation] {
+    private func prepareFileOperations(for step: Step) -> [FileOperation] {
         switch step {
         case .truncate: return [.truncate(disk.activeSegmentName, to: disk.end.offset), .sync(disk.activeSegmentName)]
         case .remove(let number, let isLast):
@@ -117,8 +118,8 @@ extension Journal {
             ]
         case .write(let isSynced):
             isFirstFinalized = true
-            queue[0].finalize(
-                durable: disk.durable, writtenAt: groupTimestamp(forAge: scheduler.now - queue[0].begunAt),
+            queue[0].fillInHeader(
+                syncedUpTo: disk.durable, writtenAt: timestampOfGroup(withAge: scheduler.now - queue[0].begunAt),
                 store: disk.owner.store, at: disk.end)
             let name = disk.activeSegmentName
             guard isSynced else { return [.append(name, queue[0].bytes)] }
@@ -133,35 +134,35 @@ extension Journal {
 
     // MARK: - Idle
 
-    /// Whether some synced data is not yet covered by a watermark on disk.
+    /// Whether the journal has synced data that no group header on disk reports as synced yet.
     private var needsWatermark: Bool { !disk.isUnsynced && disk.watermark < disk.contentEnd }
 
-    private func handleEmptyQueue() {
+    private func writeWatermarkOrFinishClosing() {
         if lifecycle == .closing {
             guard !needsWatermark else {
                 enqueue(PendingGroup(.watermark, begunAt: scheduler.now))
-                return flush()
+                return performNextStepIfIdle()
             }
             if disk.isPadded, !deferredSteps.contains(.write) { perform(.truncate) } else { transitionToClosed() }
         } else if needsWatermark, watermarkTimer == nil {
             watermarkTimer = scheduler.schedule(after: Self.watermarkDelay) { [self] in
                 watermarkTimer = nil
-                guard queue.isEmpty, !isBusy, needsWatermark else { return flush() }
+                guard queue.isEmpty, !isBusy, needsWatermark else { return performNextStepIfIdle() }
                 enqueue(PendingGroup(.watermark, begunAt: scheduler.now))
-                flush()
+                performNextStepIfIdle()
             }
         }
     }
 
     // MARK: - Timers
 
-    func scheduleRetry(_ wait: DeferredSteps) {
-        deferredSteps.insert(wait)
+    func scheduleRetry(of steps: DeferredSteps) {
+        deferredSteps.insert(steps)
         guard retryTimer == nil else { return }
         retryTimer = scheduler.schedule(after: Self.retryDelay) { [self] in
             retryTimer = nil
             deferredSteps = []
-            flush()
+            performNextStepIfIdle()
         }
     }
 
@@ -170,7 +171,7 @@ extension Journal {
         syncTimer = scheduler.schedule(after: interval) { [self] in
             syncTimer = nil
             isSyncDue = disk.isUnsynced
-            flush()
+            performNextStepIfIdle()
         }
     }
 }

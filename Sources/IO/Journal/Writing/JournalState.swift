@@ -6,20 +6,20 @@ struct DiskState {
     typealias Segment = RecoveredJournal.Segment
 
     let owner: StoreHolder
-    /// The segments that are in use and not superseded, in ascending order. The last one is active. Their sizes exclude
-    /// partly written groups.
+    /// The segments in use, in ascending order. New records go to the last segment. The sizes exclude partly written
+    /// record groups.
     var segments: [Segment]
-    /// Superseded segments that still have to be removed, in ascending order.
+    /// The segments that a snapshot has replaced and whose files have not been removed yet, in ascending order.
     var obsolete: [Segment] = []
-    /// The number of the next segment, once its space is reserved and its header is synced.
+    /// The number of the next segment. Nil until that segment's space is reserved and its header is synced.
     var prepared: UInt64?
-    /// Whether a partial file for the next segment may exist.
+    /// Whether a failed attempt to create the next segment may have left a partial file.
     var isNextDirty = false
     /// Whether the active segment's full size is reserved on disk.
     var isReserved = false
     /// Whether the active segment must not receive further groups.
     var isExhausted = false
-    /// Whether bytes of a failed group may follow the end of the active segment.
+    /// Whether a failed write may have left stray bytes after the end of the active segment.
     var needsTruncation = false
     /// Whether zero padding may follow the end of the active segment.
     var isPadded = false
@@ -27,9 +27,10 @@ struct DiskState {
     var isUnsynced = false
 
     var durable: JournalPosition
-    /// The watermark recorded in the most recently written group.
+    /// The position that the most recently written group reports as synced to disk.
     var watermark: JournalPosition
-    /// The end of the last group, not counting empty watermark groups.
+    /// The position after the last group that has content. Empty groups that only record the synced position do not
+    /// count.
     var contentEnd: JournalPosition
 
     var activeSegment: Segment? { segments.last }
@@ -90,7 +91,8 @@ struct Shortage {
 struct SnapshotState {
     struct Current {
         var number: UInt64
-        /// The segment of the begin marker, and the number of bytes written before it. Nil until the marker is written.
+        /// The number of the segment that holds the begin marker, and the bytes that the journal had written before the
+        /// marker. Nil until the marker is written.
         var begin: (segment: UInt64, written: Int)?
         /// Whether the end marker has been queued.
         var isEnding = false
@@ -99,7 +101,7 @@ struct SnapshotState {
     var current: Current?
     /// The number of the most recently started snapshot.
     var last: UInt64
-    /// The size of the last complete snapshot.
+    /// The size of the last complete snapshot in bytes, or 0 if there is none.
     var lastBytes: Int
     /// The bytes written since the last complete snapshot, or in total if there is none.
     var bytesSinceLast: Int

@@ -1,12 +1,12 @@
 import ApusPrimitives
 
-/// A group that is queued or being written.
+/// A batch of journal records, or a marker, that is queued or being written.
 struct PendingGroup {
     let kind: GroupCodec.Kind
-    /// The snapshot number of a snapshot marker, otherwise 0.
+    /// The snapshot number if this group is a snapshot marker, otherwise 0.
     let snapshot: UInt64
-    /// When the group was started. This is the group's timestamp and the epoch of its records, however long the write
-    /// is delayed.
+    /// When the group was created. The group's timestamp on disk refers to this time even if the write is delayed, and
+    /// the times in its records are relative to it.
     let begunAt: Instant
     /// Placeholder bytes for the header, followed by the encoded records.
     private(set) var bytes = [UInt8](repeating: 0, count: GroupCodec.headerBytes)
@@ -19,7 +19,8 @@ struct PendingGroup {
         self.snapshot = snapshot
     }
 
-    /// Returns whether `record` fits into this group. Markers and oversized records each have a group of their own.
+    /// Returns whether `record` can be added to this group. Always false for a marker group. An oversized record needs
+    /// a group of its own.
     func canAppend(_ record: [UInt8]) -> Bool {
         kind == .records
             && bytes.count + GroupCodec.recordHeaderBytes + record.count
@@ -31,9 +32,12 @@ struct PendingGroup {
         count += 1
     }
 
-    mutating func finalize(durable: JournalPosition, writtenAt: UInt64, store: StoreID, at position: JournalPosition) {
-        GroupCodec.finalize(
-            &bytes, kind: kind, count: count, durable: durable, writtenAt: writtenAt, snapshot: snapshot,
+    mutating func fillInHeader(
+        syncedUpTo: JournalPosition, writtenAt: UInt64, store: StoreID, at position: JournalPosition
+    ) {
+        GroupCodec.fillInHeader(
+            of: &bytes, kind: kind, recordCount: count, durablePosition: syncedUpTo, writtenAt: writtenAt,
+            snapshotNumber: snapshot,
             location: GroupCodec.Location(store: store, segment: position.segment), offset: position.offset)
     }
 }

@@ -6,7 +6,7 @@ public struct KeyID: Hashable, Comparable, Sendable, CustomStringConvertible {
 
     public init(rawValue: UInt32) { self.rawValue = rawValue }
 
-    /// Parses the format of `description`.
+    /// Parses a key ID of eight lowercase hexadecimal digits. Returns nil for any other text.
     public init?(_ text: String) {
         guard let number = UInt32(text, radix: 16), KeyID(rawValue: number).description == text else { return nil }
         rawValue = number
@@ -46,44 +46,49 @@ public struct ClusterKey: Hashable, Sendable, CustomStringConvertible {
     /// The 64-byte AES-256-SIV key for gossip datagrams.
     let gossipKey: [UInt8]
 
-    /// - Parameter secret: `Secret.bytes` random bytes.
+    /// Creates a cluster key, and derives its ID and subkeys.
+    ///
+    /// - Parameter secret: The random secret, which has `Secret.bytes` bytes.
     public init(secret: [UInt8]) {
         self.secret = secret
-        id = KeyID(Self.deriveKey("id", 4, from: secret))
-        linkKey = Self.deriveKey("link", 32, from: secret)
-        gossipKey = Self.deriveKey("gossip", 64, from: secret)
+        id = KeyID(Self.deriveKey(label: "id", byteCount: 4, from: secret))
+        linkKey = Self.deriveKey(label: "link", byteCount: 32, from: secret)
+        gossipKey = Self.deriveKey(label: "gossip", byteCount: 64, from: secret)
     }
 
     public init(line: String) throws(Invalid) {
         guard line.hasPrefix(Self.prefix) else { throw .missingPrefix }
-        guard let secret = Secret.decode(line, after: Self.prefix) else { throw .damaged }
+        guard let secret = Secret.decode(line, expectedPrefix: Self.prefix) else { throw .damaged }
         self.init(secret: secret)
     }
 
-    public static func random() -> ClusterKey { ClusterKey(secret: Secret.random()) }
+    public static func random() -> ClusterKey { ClusterKey(secret: Secret.randomBytes()) }
 
     /// The key as it is written in a key file.
-    public var line: String { Secret.encode(Self.prefix, secret) }
+    public var line: String { Secret.encode(prefix: Self.prefix, secret: secret) }
 
     /// The operator's API token. It is derived from the key, so it never has to be created, stored or reset.
-    public var rootToken: String { Secret.encode("apus_root_", Self.deriveKey("root", Secret.bytes, from: secret)) }
+    public var rootToken: String {
+        Secret.encode(
+            prefix: "apus_root_", secret: Self.deriveKey(label: "root", byteCount: Secret.bytes, from: secret))
+    }
 
-    /// Shows only the key's ID, because descriptions can end up in logs.
+    /// A description that contains only the key's ID, because descriptions can end up in logs.
     public var description: String { "key \(id)" }
 
-    private static func deriveKey(_ label: String, _ count: Int, from secret: [UInt8]) -> [UInt8] {
-        hkdfExpand(secret, info: Array("apus \(label)".utf8), count: count)
+    private static func deriveKey(label: String, byteCount: Int, from secret: [UInt8]) -> [UInt8] {
+        hkdfExpand(secret, info: Array("apus \(label)".utf8), byteCount: byteCount)
     }
 
     /// Performs the expand step of HKDF-SHA256. The extract step is skipped because the key is already random (RFC
     /// 5869, section 3.3).
-    static func hkdfExpand(_ key: [UInt8], info: [UInt8], count: Int) -> [UInt8] {
+    static func hkdfExpand(_ key: [UInt8], info: [UInt8], byteCount: Int) -> [UInt8] {
         var (result, block, number) = ([UInt8](), [UInt8](), UInt8(0))
-        while result.count < count {
+        while result.count < byteCount {
             number += 1
             block = SHA256.authenticationCode(of: block + info + [number], key: key)
             result += block
         }
-        return Array(result.prefix(count))
+        return Array(result.prefix(byteCount))
     }
 }

@@ -12,7 +12,7 @@ public final class DatagramCipher {
 
     private let cipher: SyntheticIV
 
-    /// Returns nil if OpenSSL does not provide AES-256-SIV.
+    /// Creates a cipher, or returns nil if OpenSSL does not provide AES-256-SIV.
     public init?() {
         guard let cipher = SyntheticIV() else { return nil }
         self.cipher = cipher

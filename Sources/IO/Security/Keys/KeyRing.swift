@@ -8,7 +8,7 @@ import Foundation
 /// The file is the only copy. Nodes never send keys to each other or write them to disk.
 public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     public static let capacity = 8
-    /// The maximum size of a key file.
+    /// The maximum size of a key file, in bytes.
     public static let maxFileBytes = SettingFile.maxBytes
 
     /// The reason why a key file is invalid. Messages never quote a line, because it may be an almost correct key.
@@ -46,8 +46,8 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
         keys = others.reduce(into: [first]) { keys, key in if !keys.contains(key) { keys.append(key) } }
     }
 
-    /// Parses keys from text, skipping empty lines and `#` comments. Commas, spaces and quotes also separate keys,
-    /// because an environment variable has only one line and may retain its quotes.
+    /// Parses keys from text, skipping empty lines and `#` comments. Commas, spaces and quotation marks also separate
+    /// keys, because the text may come from a single-line environment variable whose quotation marks were not stripped.
     public init(text: String) throws(Invalid) {
         var keys: [ClusterKey] = []
         for (index, line) in text.fileLines.enumerated() {
@@ -78,11 +78,11 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     public static func containsLiteralKeys(setting: String) -> Bool { setting.contains(/apuskey_[A-Za-z0-9_-]{16}/) }
 
     /// Loads the keys from `setting`, which is either a file path or literal keys.
-    public static func read(setting: String) throws(Invalid) -> KeyRing {
-        if containsLiteralKeys(setting: setting) { return try KeyRing(text: setting) }
+    public static func load(fromPathOrKeys: String) throws(Invalid) -> KeyRing {
+        if containsLiteralKeys(setting: fromPathOrKeys) { return try KeyRing(text: fromPathOrKeys) }
         let content: [UInt8]
         do {
-            content = try SettingFile.read(at: setting)
+            content = try SettingFile.read(at: fromPathOrKeys)
         } catch {
             throw error.isTooLarge ? .tooLong : .unreadable(error.description)
         }
@@ -94,6 +94,6 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
 
     public subscript(id: KeyID) -> ClusterKey? { keys.first { $0.id == id } }
 
-    /// The comma-separated key IDs. Never contains the keys.
+    /// The comma-separated key IDs. The secret keys are never included.
     public var description: String { ids.map(\.description).joined(separator: ",") }
 }

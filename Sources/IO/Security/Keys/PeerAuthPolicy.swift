@@ -20,12 +20,14 @@ public import ApusPrimitives
 public final class PeerAuthPolicy {
     public enum ReceiveResult: Equatable, Sendable {
         case gossip(ArraySlice<UInt8>)
-        /// The datagram is a duplicate, or was rejected without a notice because the sender may still send a copy with
-        /// a shared key.
+        /// The datagram needs no action. Either it is a duplicate, or it was rejected but is not reported yet, because
+        /// the sender may still send a copy that is encrypted with a shared key.
         case ignored
-        /// The datagram names one of this node's keys, but was not encrypted with it.
+        /// The datagram's header has the ID of one of this node's keys, but the datagram could not be decrypted with
+        /// that key.
         case forged
-        /// The sender shares no key with this node. `notice`, if present, must be sent back.
+        /// The sender shares no key with this node. `notice` is a datagram to send back that lists this node's key IDs,
+        /// or nil if no reply should be sent.
         case mismatch(Mismatch, notice: [UInt8]?)
     }
 
@@ -39,10 +41,11 @@ public final class PeerAuthPolicy {
     /// The last datagram from a peer, and the keys with which its copies were encrypted.
     private struct PeerKeyState {
         var datagram: ArraySlice<UInt8>
-        /// The key IDs of the received copies. A nil element represents a plaintext copy.
+        /// The key IDs of the copies of the last datagram that have arrived. A nil element represents a plaintext copy.
         var keyIDs: Set<KeyID?>  // Bound: one entry per key of this node.
         var at: Instant
-        /// The key for the next connection attempt, if another key has failed since the last datagram.
+        /// The key for the next connection attempt. Nil unless a connection attempt has failed since the peer's last
+        /// datagram.
         var nextKeyToTry: KeyID?
     }
 
@@ -52,11 +55,11 @@ public final class PeerAuthPolicy {
         var isReported = false
     }
 
-    /// The maximum number of decryption failures per second. Beyond it, only datagrams from known addresses are
-    /// decrypted, because rejecting a forgery costs more than parsing a datagram.
+    /// The maximum number of decryption failures per second. Above this rate, only datagrams from known addresses are
+    /// decrypted, because rejecting a forged datagram costs more CPU time than parsing a valid one.
     static let failuresPerSecond = 2000
-    /// How long a key that was removed from the key file stays usable for members that have no other key. An
-    /// orchestrator takes about a minute to distribute a file to all machines.
+    /// How long a key that was removed from the key file stays usable for members that have no other key. The period
+    /// covers the minute or so that an orchestrator takes to distribute a new file to all machines.
     public static let removedKeyGracePeriod = Duration.seconds(120)
     private static let noticeMagic: [UInt8] = [UInt8(ascii: "A"), UInt8(ascii: "S"), 0]
     private static let noticeInterval = Duration.milliseconds(500)
@@ -75,7 +78,8 @@ public final class PeerAuthPolicy {
         "key_mismatches", limit: 16, age: .seconds(30), whenFull: .dropOldest)
     private var failures = (count: 0, since: Instant.zero)
 
-    /// Returns nil if there is a key but OpenSSL does not provide the datagram cipher.
+    /// Creates a policy for the given keys. Returns nil if `ring` is set but OpenSSL does not provide the datagram
+    /// cipher.
     public init?(_ ring: KeyRing?) {
         self.ring = ring
         cipher = ring == nil ? nil : DatagramCipher()
@@ -90,21 +94,21 @@ public final class PeerAuthPolicy {
     // MARK: Keys
 
     /// Installs the keys of a changed key file. Removed keys stay usable until `discardUnneededKeys` drops them.
-    public func replaceKeyRing(_ new: KeyRing, at now: Instant) {
+    public func replaceKeyRing(_ newRing: KeyRing, at now: Instant) {
         guard let old = ring else { return }
-        ring = new
+        ring = newRing
         removedKeys += old.keys.map { ($0, now + Self.removedKeyGracePeriod) }
-        removedKeys = removedKeys.filter { new[$0.key.id] == nil }.suffix(KeyRing.capacity)
+        removedKeys = removedKeys.filter { newRing[$0.key.id] == nil }.suffix(KeyRing.capacity)
     }
 
-    /// Returns whether the peer at `address` is not known to have any key in the current key file.
-    public func lacksCurrentKeys(_ address: Address, at now: Instant) -> Bool {
+    /// Returns true unless the peer at `address` is known to have at least one key from the current key file.
+    public func peerLacksCurrentKeys(address: Address, at now: Instant) -> Bool {
         peers.value(of: address, at: now)?.keyIDs.isDisjoint(with: (ring?.ids ?? []).map { Optional($0) }) ?? true
     }
 
     /// Discards removed keys that no member needs or whose grace period has ended.
     public func discardUnneededKeys(for members: [Address], at now: Instant) {
-        let needed = members.filter { lacksCurrentKeys($0, at: now) }.compactMap {
+        let needed = members.filter { peerLacksCurrentKeys(address: $0, at: now) }.compactMap {
             peers.value(of: $0, at: now)?.keyIDs
         }
         removedKeys.removeAll { key, until in now >= until || !needed.contains { $0.contains(key.id) } }
@@ -112,17 +116,17 @@ public final class PeerAuthPolicy {
 
     // MARK: Links
 
-    public func key(accepting id: KeyID) -> ClusterKey? { keys.first { $0.id == id } }
+    public func acceptedKey(withID id: KeyID) -> ClusterKey? { keys.first { $0.id == id } }
 
     /// Returns the key for a connection to `address`, or nil to connect in plaintext.
     public func key(toDial address: Address, at now: Instant) -> ClusterKey? {
-        let nextKeyToTry = peers.value(of: address, at: now)?.nextKeyToTry.flatMap { key(accepting: $0) }
+        let nextKeyToTry = peers.value(of: address, at: now)?.nextKeyToTry.flatMap { acceptedKey(withID: $0) }
         return nextKeyToTry ?? commonKey(with: address, at: now) ?? (acceptsPlain ? nil : ring?.first)
     }
 
-    /// Makes the next connection attempt try another key, because the peer may have removed this one since its last
-    /// datagram.
-    public func handleDialFailure(_ address: Address, at now: Instant) {
+    /// Makes the next connection attempt to `address` use another key, because the peer may no longer have the key that
+    /// just failed.
+    public func switchKeyAfterDialFailure(to address: Address, at now: Instant) {
         guard !acceptsPlain, let tried = key(toDial: address, at: now), let index = keys.firstIndex(of: tried) else {
             peers.remove(address)
             return
@@ -132,8 +136,8 @@ public final class PeerAuthPolicy {
         peers.set(address, to: known, at: now)
     }
 
-    /// Copies the key state of `source` to the other addresses of the same member.
-    public func recordAliases(_ addresses: [Address], of source: Address, at now: Instant) {
+    /// Records that the keys known for `source` also apply to `addresses`, which belong to the same member.
+    public func copyKnownKeys(to addresses: [Address], from source: Address, at now: Instant) {
         guard let known = peers.value(of: source, at: now) else { return }
         for address in addresses where address != source { peers.set(address, to: known, at: now) }
     }
@@ -162,7 +166,7 @@ public final class PeerAuthPolicy {
                 ? acceptDatagram(bytes, keyID: nil, from: address, at: now)
                 : rejectDatagram(from: address, peerKeys: [], maxNoticeBytes: bytes.count, at: now)
         }
-        guard let cipher, let key = key(accepting: id) else {
+        guard let cipher, let key = acceptedKey(withID: id) else {
             return rejectDatagram(from: address, peerKeys: [id], maxNoticeBytes: bytes.count, at: now)
         }
         if now - failures.since >= .seconds(1) { failures = (0, now) }
@@ -188,12 +192,12 @@ public final class PeerAuthPolicy {
     ) -> ReceiveResult {
         if rejectedPeers.count > 0 { rejectedPeers.remove(address) }
         guard ring != nil else { return .gossip(datagram) }
-        // Identical bytes that arrive later or under the same key are a new datagram, because join requests are resent
-        // unchanged.
+        // A datagram is a duplicate only if the same bytes arrived just before under a different key. Any other repeat
+        // is a new datagram, because join requests are resent unchanged.
         if let last = peers.value(of: address, at: now), last.datagram == datagram, !last.keyIDs.contains(keyID),
             now - last.at < Self.noticeInterval
         {
-            peers.update(address) { $0.keyIDs.insert(keyID) }
+            peers.modifyValue(of: address) { $0.keyIDs.insert(keyID) }
             return .ignored
         }
         peers.set(
@@ -202,12 +206,12 @@ public final class PeerAuthPolicy {
         return .gossip(datagram)
     }
 
-    /// Records a rejected datagram, and reports a mismatch if the sender has been rejected before.
+    /// Records a rejected datagram, and reports a key mismatch if the sender has been rejected before.
     ///
-    /// - Parameter limit: The maximum size of the notice. A notice is never larger than the datagram that caused it,
-    ///   which prevents amplification attacks.
+    /// - Parameter maxNoticeBytes: The maximum size of the reply that lists this node's key IDs. The reply is never
+    ///   larger than the datagram that caused it, which prevents amplification attacks.
     private func rejectDatagram(
-        from address: Address, peerKeys offeredKeys: [KeyID], maxNoticeBytes limit: Int, at now: Instant
+        from address: Address, peerKeys offeredKeys: [KeyID], maxNoticeBytes: Int, at now: Instant
     )
         -> ReceiveResult
     {
@@ -218,6 +222,7 @@ public final class PeerAuthPolicy {
         guard now - before.lastNoticeAt >= Self.noticeInterval else { return .ignored }
         rejectedPeers.set(address, to: RejectedPeer(keys: offeredKeys, lastNoticeAt: now, isReported: true), at: now)
         let notice = Self.noticeMagic + (ring?.ids ?? []).flatMap(\.bytes)
-        return .mismatch(Mismatch(address: address, keys: offeredKeys), notice: notice.count <= limit ? notice : nil)
+        return .mismatch(
+            Mismatch(address: address, keys: offeredKeys), notice: notice.count <= maxNoticeBytes ? notice : nil)
     }
 }

@@ -9,7 +9,7 @@ final class SyntheticIV {
     private let cipher: OpaquePointer
     private let context: OpaquePointer
 
-    /// Returns nil if OpenSSL does not provide the cipher, as in FIPS mode.
+    /// Creates a cipher, or returns nil if OpenSSL does not provide AES-SIV, as in FIPS mode.
     ///
     /// - Parameter bits: The AES key size. An SIV key is twice as long.
     init?(bits: Int = 256) {

@@ -1,12 +1,13 @@
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// TLS over another network. Its streams fulfill the whole `ByteStream` contract (see `SecureStream`).
+/// A `StreamNetwork` that adds TLS to the connections of another network. Its streams fulfill the whole `ByteStream`
+/// contract (see `SecureStream`).
 ///
 /// An accepted connection is passed to its owner immediately, before its first byte arrives, so the owner's limits and
 /// timeouts also cover the handshake.
 ///
-/// `@unchecked`: accessed only on the loop, except for `init`.
+/// `@unchecked`: accessed only on the event loop, except for `init`.
 public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
     /// Describes a connection whose protocol, TLS or plaintext, has been determined.
     public struct ConnectionInfo: Hashable, Sendable {
@@ -18,8 +19,8 @@ public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
 
     let role: any TLSRole
     let scheduler: any Scheduler
-    /// The buffer for decrypted data, shared by all streams. It fits one read of the loop plus one partly received
-    /// record.
+    /// The buffer for decrypted data, shared by all streams. The buffer is large enough for one socket read plus one
+    /// partly received TLS record.
     let plaintextBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 6 * TLSSession.recordBytes, alignment: 16)
     private let transport: any StreamNetwork
 

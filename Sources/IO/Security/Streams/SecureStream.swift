@@ -25,8 +25,8 @@ import Glibc
 final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     private enum Phase { case connecting, undecided, waiting, handshaking, open, plain, rejected, closed }
 
-    /// The maximum number of bytes encrypted at a time, ahead of the transport. Encrypting an 8 MB frame at once would
-    /// block the loop for 10 ms.
+    /// The maximum number of encrypted bytes queued in the underlying stream. Data is encrypted in portions, because
+    /// encrypting an 8 MB frame at once would block the event loop for 10 ms.
     static let encryptAheadBytes = 256 << 10
     private static let handshakeByte: UInt8 = 0x16
 
@@ -47,7 +47,8 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     private var isProcessingInput = false
     private var isInputProcessingScheduled = false
 
-    /// Written buffers that are not yet encrypted. The first `sentBytes` bytes of the first buffer are already sent.
+    /// The outgoing buffers that are not yet encrypted. The first `sentBytes` bytes of the first buffer have already
+    /// been sent.
     private var unsent: [[UInt8]] = []
     private var sentBytes = 0
     private var unsentBytes = 0
@@ -72,45 +73,45 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
 
     // MARK: Connection setup
 
-    func dial(_ address: Address, on other: any StreamNetwork) {
+    func dial(_ address: Address, on transportNetwork: any StreamNetwork) {
         do throws(TLSFailure) {
             session = try network.role.makeOutboundSession(to: address)
-            transport = other.connect(to: address, delegate: self)
+            transport = transportNetwork.connect(to: address, delegate: self)
         } catch {
-            failLater(makeError(error))
+            closeAndReportLater(makeError(error))
         }
     }
 
-    func accept(_ accepted: any ByteStream) {
-        transport = accepted
-        accepted.setDelegate(self)
-        accepted.setReading(true)
+    func accept(_ inboundStream: any ByteStream) {
+        transport = inboundStream
+        inboundStream.setDelegate(self)
+        inboundStream.setReading(true)
         guard let timeout = network.role.handshakeTimeout else { return }
-        timer = network.scheduler.schedule(after: timeout) { [self] in fail(makeError(ETIMEDOUT)) }
+        timer = network.scheduler.schedule(after: timeout) { [self] in closeAndReport(makeError(code: ETIMEDOUT)) }
     }
 
     func didConnect() {
         guard phase == .connecting else { return }
         if session == nil { startDataPhase(.plain) } else { phase = .handshaking }
-        processBufferedInput()
+        consumeBufferedInput()
     }
 
     /// Starts a handshake that the rate limit has delayed.
     func resumeHandshake() {
         guard phase == .waiting else { return }
         beginHandshake()
-        processBufferedInput()
+        consumeBufferedInput()
     }
 
     private func detectProtocol(firstByte first: UInt8) {
         guard first != Self.handshakeByte else {
             phase = .waiting
-            if network.role.admitHandshake(self) { beginHandshake() }
+            if network.role.tryAdmitHandshake(of: self) { beginHandshake() }
             return
         }
-        switch network.role.decidePlaintextConnection(from: remote) {
+        switch network.role.decisionForPlaintextConnection(from: remote) {
         case .accept: startDataPhase(.plain)
-        case .close: fail(makeError(TLSFailure("the client did not start a TLS handshake")))
+        case .close: closeAndReport(makeError(TLSFailure("the client did not start a TLS handshake")))
         case .respond(let response):
             // Closing immediately would reset the connection if more data arrives, and the response would be lost.
             phase = .rejected
@@ -124,32 +125,32 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             session = try network.role.makeInboundSession()
             phase = .handshaking
         } catch {
-            fail(makeError(error))
+            closeAndReport(makeError(error))
         }
     }
 
-    private func continueHandshake(_ bytes: inout UnsafeRawBufferPointer, _ session: TLSSession) {
+    private func continueHandshake(consuming bytes: inout UnsafeRawBufferPointer, in session: TLSSession) {
         do throws(TLSFailure) {
-            let isComplete = try session.continueHandshake(&bytes)
-            if isComplete { try session.sharedKey?.verifyKeyWasUsed(session) }
+            let isComplete = try session.tryCompleteHandshake(consuming: &bytes)
+            if isComplete { try session.sharedKey?.verifyKeyWasUsed(in: session) }
             flushSessionOutput()
             if isComplete { startDataPhase(.open) }
         } catch {
             // Send the TLS alert, so that the peer learns why the handshake failed.
             flushSessionOutput()
-            network.role.handleHandshakeFailure(session, with: remote, error)
-            fail(makeError(error))
+            network.role.reportHandshakeFailure(of: session, with: remote, failure: error)
+            closeAndReport(makeError(error))
         }
     }
 
-    private func startDataPhase(_ next: Phase) {
+    private func startDataPhase(_ newPhase: Phase) {
         guard phase != .closed else { return }
-        phase = next
+        phase = newPhase
         timer?.cancel()
         timer = nil
         let hadWaited = !unsent.isEmpty
         sendPendingBytes()
-        if isOutbound, phase == next { delegate?.didConnect() }
+        if isOutbound, phase == newPhase { delegate?.didConnect() }
         if hadWaited { notifyIfDrained() }
     }
 
@@ -160,34 +161,37 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     func setReading(_ wantsRead: Bool) {
         guard wantsRead != self.wantsRead else { return }
         self.wantsRead = wantsRead
-        updateReading()
+        pauseOrResumeReading()
     }
 
     func didReceive(_ bytes: UnsafeRawBufferPointer) {
-        guard !bufferedInput.isEmpty else { return processInput(bytes) }
+        guard !bufferedInput.isEmpty else { return consumeReceivedBytes(bytes) }
         bufferedInput += bytes
-        processBufferedInput()
+        consumeBufferedInput()
     }
 
     func remoteDidFinish() {
         switch phase {
         case .open, .plain:
             hasInputEnded = true
-            processBufferedInput()
-        case .connecting, .undecided, .waiting, .handshaking, .rejected: didFail(makeError(ECONNRESET))
+            consumeBufferedInput()
+        case .connecting, .undecided, .waiting, .handshaking, .rejected: didFail(makeError(code: ECONNRESET))
         case .closed: break
         }
     }
 
-    private func processBufferedInput() { exchange(&bufferedInput, with: []).withUnsafeBytes { processInput($0) } }
+    private func consumeBufferedInput() {
+        exchange(&bufferedInput, with: []).withUnsafeBytes { consumeReceivedBytes($0) }
+    }
 
-    /// Processes input through as many phases as it completes, and buffers the remainder.
-    private func processInput(_ bytes: UnsafeRawBufferPointer) {
+    /// Passes received bytes to protocol detection, the handshake or decryption, depending on the current phase.
+    /// Buffers the bytes that cannot be consumed yet.
+    private func consumeReceivedBytes(_ bytes: UnsafeRawBufferPointer) {
         var remaining = bytes
         isProcessingInput = true
         if phase == .undecided, let first = remaining.first { detectProtocol(firstByte: first) }
-        if phase == .handshaking, let session { continueHandshake(&remaining, session) }
-        if phase == .open, let session { decrypt(&remaining, session) }
+        if phase == .handshaking, let session { continueHandshake(consuming: &remaining, in: session) }
+        if phase == .open, let session { decryptAndDeliver(&remaining, using: session) }
         if phase == .plain, wantsRead, !remaining.isEmpty {
             delegate?.didReceive(exchange(&remaining, with: UnsafeRawBufferPointer(start: nil, count: 0)))
         }
@@ -198,12 +202,12 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         isProcessingInput = false
         guard phase != .closed, phase != .rejected else { return }
         if !remaining.isEmpty { bufferedInput = Array(remaining) }
-        updateReading()
+        pauseOrResumeReading()
     }
 
-    private func decrypt(_ bytes: inout UnsafeRawBufferPointer, _ session: TLSSession) {
+    private func decryptAndDeliver(_ bytes: inout UnsafeRawBufferPointer, using session: TLSSession) {
         while phase == .open, wantsRead, !bytes.isEmpty {
-            let (count, stop) = session.read(&bytes, into: network.plaintextBuffer)
+            let (count, stop) = session.decrypt(&bytes, into: network.plaintextBuffer)
             flushSessionOutput()
             if count > 0 { delegate?.didReceive(UnsafeRawBufferPointer(rebasing: network.plaintextBuffer[..<count])) }
             switch stop {
@@ -212,12 +216,12 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             case .ended:
                 hasInputEnded = true
                 bytes = UnsafeRawBufferPointer(start: nil, count: 0)
-            case .failed(let failure): return fail(makeError(failure))
+            case .failed(let failure): return closeAndReport(makeError(failure))
             }
         }
     }
 
-    private func updateReading() {
+    private func pauseOrResumeReading() {
         guard !isProcessingInput else { return }
         switch phase {
         case .connecting, .rejected, .closed: break
@@ -231,7 +235,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             isInputProcessingScheduled = true
             network.scheduler.execute { [self] in
                 isInputProcessingScheduled = false
-                if wantsRead { processBufferedInput() }
+                if wantsRead { consumeBufferedInput() }
             }
         }
     }
@@ -264,9 +268,9 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         guard phase == .open || phase == .plain, let transport else { return }
         if let session {
             do throws(TLSFailure) {
-                try encrypt(upTo: Self.encryptAheadBytes - transport.queuedBytes, session)
+                try encryptPendingBytes(upTo: Self.encryptAheadBytes - transport.queuedBytes, using: session)
             } catch {
-                return failLater(makeError(error))
+                return closeAndReportLater(makeError(error))
             }
         } else {
             for bytes in exchange(&unsent, with: []) { transport.write(bytes) }
@@ -288,12 +292,12 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    private func encrypt(upTo limit: Int, _ session: TLSSession) throws(TLSFailure) {
+    private func encryptPendingBytes(upTo limit: Int, using session: TLSSession) throws(TLSFailure) {
         var budget = limit
         while budget > 0, let first = unsent.first {
             let count = min(budget, first.count - sentBytes)
             try first[sentBytes..<sentBytes + count].withUnsafeBytes { part in
-                Result { () throws(TLSFailure) in try session.write(part) }
+                Result { () throws(TLSFailure) in try session.encrypt(part) }
             }.get()
             budget -= count
             unsentBytes -= count
@@ -305,7 +309,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     }
 
     private func flushSessionOutput() {
-        guard let bytes = session?.takeOutput(), !bytes.isEmpty else { return }
+        guard let bytes = session?.takeBytesToSend(), !bytes.isEmpty else { return }
         transport?.write(bytes)
     }
 
@@ -317,9 +321,9 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
 
     func didFail(_ error: SystemError) {
         if phase == .handshaking, let session, error.code == ECONNRESET || error.code == EPIPE {
-            network.role.handleHandshakeFailure(session, with: remote, nil)
+            network.role.reportHandshakeFailure(of: session, with: remote, failure: nil)
         }
-        fail(error)
+        closeAndReport(error)
     }
 
     func close() {
@@ -327,15 +331,15 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         tearDown()
     }
 
-    private func fail(_ error: SystemError) {
+    private func closeAndReport(_ error: SystemError) {
         tearDown()
         exchange(&delegate, with: nil)?.didFail(error)
     }
 
     /// Closes the stream and reports the error asynchronously. Used for failures during a call from the stream's owner.
-    private func failLater(_ error: SystemError) {
+    private func closeAndReportLater(_ error: SystemError) {
         tearDown()
-        network.scheduler.execute { [self] in fail(error) }
+        network.scheduler.execute { [self] in closeAndReport(error) }
     }
 
     private func tearDown() {
@@ -347,9 +351,11 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         (transport, session, bufferedInput, unsent, unsentBytes) = (nil, nil, [], [], 0)
     }
 
-    private func makeError(_ failure: TLSFailure) -> SystemError { makeError(EPROTO, failure.description) }
+    private func makeError(_ failure: TLSFailure) -> SystemError {
+        makeError(code: EPROTO, advice: failure.description)
+    }
 
-    private func makeError(_ code: Int32, _ advice: String = "") -> SystemError {
+    private func makeError(code: Int32, advice: String = "") -> SystemError {
         SystemError(operation: "use TLS with \(remote?.description ?? "a client")", code: code, advice: advice)
     }
 }

@@ -15,7 +15,7 @@ public struct ClientTrust: Sendable {
     ///     `ServerCertificate`.
     public init(authorities: [UInt8]?, clientCertificate: (chain: [UInt8], key: [UInt8])?) throws(TLSFailure) {
         context = try TLSContext(minimumVersion: TLS1_2_VERSION, groups: "X25519:P-256:P-384:P-521")
-        try context.trustAuthorities(authorities)
+        try context.trustCertificateAuthorities(inPEM: authorities)
         if let clientCertificate {
             _ = try context.useCertificateChain(clientCertificate.chain, key: clientCertificate.key)
         }

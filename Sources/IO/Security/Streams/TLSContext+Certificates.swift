@@ -4,8 +4,8 @@ import ApusPrimitives
 import Glibc
 
 extension TLSContext {
-    /// Sets the certificate that connections present. Both inputs may contain other PEM blocks, so one file can serve
-    /// as both.
+    /// Sets the certificate that connections present. Each argument may contain unrelated PEM blocks, so the same file
+    /// can provide the chain and the key.
     ///
     /// - Parameters:
     ///   - chain: The leaf certificate followed by its intermediate certificates, in PEM format.
@@ -16,7 +16,9 @@ extension TLSContext {
         defer { withExtendedLifetime(certificates) {} }
         let leaf = certificates.all[0]
         // Without a callback, OpenSSL would prompt for a passphrase on the terminal.
-        guard let secret = Self.withMemoryBIO(key, { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) })
+        guard
+            let secret = Self.withMemoryBIO(
+                containing: key, { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) })
         else {
             ERR_clear_error()
             throw TLSFailure("the key file must contain a complete PEM private key without a passphrase")
@@ -48,7 +50,7 @@ extension TLSContext {
     /// Makes connections accept only certificates issued by the given authorities.
     ///
     /// - Parameter authorities: The CA certificates in PEM format. Nil uses those of the system.
-    func trustAuthorities(_ authorities: [UInt8]?) throws(TLSFailure) {
+    func trustCertificateAuthorities(inPEM authorities: [UInt8]?) throws(TLSFailure) {
         SSL_CTX_set_verify(pointer, SSL_VERIFY_PEER, nil)
         guard let authorities else {
             try TLSFailure.throwUnlessSuccess(SSL_CTX_set_default_verify_paths(pointer))
@@ -77,7 +79,8 @@ extension TLSContext {
         return Timestamp(milliseconds: Int64(timegm(&parts)) * 1000)
     }
 
-    fileprivate static func withMemoryBIO<Value>(_ text: [UInt8], _ read: (OpaquePointer) -> Value?) -> Value? {
+    fileprivate static func withMemoryBIO<Value>(containing text: [UInt8], _ read: (OpaquePointer) -> Value?) -> Value?
+    {
         text.withUnsafeBytes { bytes in
             guard let bio = BIO_new_mem_buf(bytes.baseAddress, Int32(clamping: bytes.count)) else { return nil }
             defer { BIO_free(bio) }
@@ -93,7 +96,7 @@ private final class Certificates {
     init(_ text: [UInt8], called name: String) throws(TLSFailure) {
         ERR_clear_error()
         all =
-            TLSContext.withMemoryBIO(text) { bio in
+            TLSContext.withMemoryBIO(containing: text) { bio in
                 Array(AnyIterator { PEM_read_bio_X509(bio, nil, { _, _, _, _ in -1 }, nil) })
             } ?? []
         // Reading always ends with an error. This particular error means that the end of the text was reached.
@@ -106,10 +109,10 @@ private final class Certificates {
         guard !all.isEmpty else { throw TLSFailure("\(name) contains no PEM certificate") }
     }
 
-    /// The first certificate and its issuers, as a client would chain them.
+    /// The leaf certificate followed by its intermediate issuers, in the order in which a client verifies them.
     ///
-    /// Clients use their own copy of a root and ignore unrelated certificates, so both are left out. Of several
-    /// certificates for one issuer, the one that expires last counts.
+    /// Root certificates are left out, because clients use their own copies. Unrelated certificates are left out,
+    /// because clients ignore them. If an issuer has several certificates, the one that expires last is used.
     var path: [OpaquePointer] {
         var path = [all[0]]
         while let last = path.last {

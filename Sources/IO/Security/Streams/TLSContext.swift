@@ -7,14 +7,14 @@ public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
     init(_ description: String) { self.description = description }
 
     /// Returns the first error in this thread's OpenSSL error queue, and clears the queue.
-    static func fromErrorQueue(or other: String = "unknown OpenSSL error") -> TLSFailure {
+    static func fromErrorQueue(fallbackMessage: String = "unknown OpenSSL error") -> TLSFailure {
         defer { ERR_clear_error() }
-        return TLSFailure(ERR_reason_error_string(ERR_peek_error()).map { String(cString: $0) } ?? other)
+        return TLSFailure(ERR_reason_error_string(ERR_peek_error()).map { String(cString: $0) } ?? fallbackMessage)
     }
 
     /// Throws unless an OpenSSL function returned 1.
-    static func throwUnlessSuccess(_ result: Int32) throws(TLSFailure) {
-        guard result == 1 else { throw .fromErrorQueue() }
+    static func throwUnlessSuccess(_ openSSLResult: Int32) throws(TLSFailure) {
+        guard openSSLResult == 1 else { throw .fromErrorQueue() }
     }
 }
 

@@ -8,18 +8,18 @@ protocol TLSRole: AnyObject {
     /// Returns the session for an outbound connection, or nil to connect in plaintext.
     func makeOutboundSession(to address: Address) throws(TLSFailure) -> TLSSession?
 
-    /// Returns whether an accepted connection may start its handshake now. If not, the role calls the stream's
-    /// `resumeHandshake` later.
-    func admitHandshake(_ stream: SecureStream) -> Bool
+    /// Returns whether an accepted connection may start its handshake now. If the result is false, this object calls
+    /// `stream.resumeHandshake()` later.
+    func tryAdmitHandshake(of stream: SecureStream) -> Bool
 
     /// Returns the session for an accepted connection that starts with a TLS handshake.
     func makeInboundSession() throws(TLSFailure) -> TLSSession
 
     /// Decides how to treat an accepted connection that does not start with a TLS handshake.
-    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision
+    func decisionForPlaintextConnection(from remote: Address?) -> PlaintextDecision
 
     /// Called when a handshake fails. `failure` is nil if the peer closed the connection.
-    func handleHandshakeFailure(_ session: TLSSession, with remote: Address?, _ failure: TLSFailure?)
+    func reportHandshakeFailure(of session: TLSSession, with remote: Address?, failure: TLSFailure?)
 }
 
 enum PlaintextDecision {
@@ -34,10 +34,10 @@ extension TLSRole {
     func makeOutboundSession(to address: Address) throws(TLSFailure) -> TLSSession? {
         throw TLSFailure("this TLS configuration only accepts incoming connections")
     }
-    func admitHandshake(_ stream: SecureStream) -> Bool { true }
+    func tryAdmitHandshake(of stream: SecureStream) -> Bool { true }
     func makeInboundSession() throws(TLSFailure) -> TLSSession {
         throw TLSFailure("this TLS configuration only makes outgoing connections")
     }
-    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision { .close }
-    func handleHandshakeFailure(_ session: TLSSession, with remote: Address?, _ failure: TLSFailure?) {}
+    func decisionForPlaintextConnection(from remote: Address?) -> PlaintextDecision { .close }
+    func reportHandshakeFailure(of session: TLSSession, with remote: Address?, failure: TLSFailure?) {}
 }

@@ -70,7 +70,8 @@ final class TLSServerRole: TLSRole, @unchecked Sendable {
     let handshakeTimeout: Duration? = .seconds(10)
     private let certificate: @Sendable () -> ServerCertificate
     private let scheduler: any Scheduler
-    /// The rate limiter's state: the time at which all handshakes so far would have started at the steady rate.
+    /// The rate limiter's state. Each handshake advances this time by `handshakeInterval`, and new handshakes must wait
+    /// while the time is too far in the future.
     private var theoreticalArrivalTime = Instant.zero
     private var waiting: [SecureStream] = []
     private var isTimerSet = false
@@ -84,7 +85,7 @@ final class TLSServerRole: TLSRole, @unchecked Sendable {
         try TLSSession(certificate().context, isClient: false)
     }
 
-    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision {
+    func decisionForPlaintextConnection(from remote: Address?) -> PlaintextDecision {
         let body =
             #"{"type":"/docs#malformed-request","title":"TLS required","status":400,"#
             + #""detail":"this port requires TLS; use an https:// URL"}"#
@@ -94,7 +95,7 @@ final class TLSServerRole: TLSRole, @unchecked Sendable {
         return .respond(Array((head + body).utf8))
     }
 
-    func admitHandshake(_ stream: SecureStream) -> Bool {
+    func tryAdmitHandshake(of stream: SecureStream) -> Bool {
         if waiting.isEmpty, tryAcquireHandshakeSlot() { return true }
         waiting.append(stream)
         scheduleWaitingHandshakes()
@@ -114,8 +115,8 @@ final class TLSServerRole: TLSRole, @unchecked Sendable {
         _ = scheduler.schedule(after: Self.handshakeInterval) { [self] in
             isTimerSet = false
             waiting.removeAll { !$0.isWaiting }
-            // Bound the loop, because slow handshakes earn new slots while they run and would otherwise block the event
-            // loop indefinitely.
+            // Limit the number of handshakes per run. The rate limit allows more handshakes as time passes, so slow
+            // handshakes could otherwise block the event loop indefinitely.
             for _ in 0..<Self.handshakeBurst where !waiting.isEmpty && tryAcquireHandshakeSlot() {
                 waiting.removeFirst().resumeHandshake()
             }

@@ -10,12 +10,12 @@ final class TLSSession {
     /// The number of records after which the key is updated. AES-GCM allows 2^24.5 records per key (RFC 8446, section
     /// 5.5), and OpenSSL does not count them.
     static let recordsPerKey = 1 << 22
-    /// The maximum number of key updates without `bytesBetweenUpdates` of data in between. OpenSSL accepts any number,
-    /// at 80 microseconds each.
+    /// The maximum number of TLS key updates that a peer may send before it must send `bytesBetweenUpdates` bytes of
+    /// data. OpenSSL itself has no limit, and each update costs 80 microseconds.
     static let maxConsecutiveKeyUpdates = 16
     static let bytesBetweenUpdates = 64 << 10
 
-    /// The reason why `read` returned.
+    /// The reason why `decrypt` stopped.
     enum StopReason {
         case needsInput
         case bufferFull
@@ -47,24 +47,26 @@ final class TLSSession {
             guard isSent == 0, kind == SSL3_RT_HANDSHAKE, count > 0,
                 message?.load(as: UInt8.self) == UInt8(SSL3_MT_KEY_UPDATE)
             else { return }
-            TLSSession.fromSSL(ssl)?.receivedUpdates += 1
+            TLSSession.session(owningSSL: ssl)?.receivedUpdates += 1
         }
         if isClient { SSL_set_connect_state(ssl) } else { SSL_set_accept_state(ssl) }
     }
 
     deinit { SSL_free(ssl) }
 
-    static func fromSSL(_ ssl: OpaquePointer?) -> TLSSession? { fromPointer(SSL_get_ex_data(ssl, 0)) }
+    static func session(owningSSL ssl: OpaquePointer?) -> TLSSession? {
+        session(fromOpaquePointer: SSL_get_ex_data(ssl, 0))
+    }
 
-    private static func fromPointer(_ pointer: UnsafeMutableRawPointer?) -> TLSSession? {
+    private static func session(fromOpaquePointer pointer: UnsafeMutableRawPointer?) -> TLSSession? {
         pointer.map { Unmanaged<TLSSession>.fromOpaque($0).takeUnretainedValue() }
     }
 
     /// Removes and returns the bytes that must be sent to the peer.
-    func takeOutput() -> [UInt8] { exchange(&output, with: []) }
+    func takeBytesToSend() -> [UInt8] { exchange(&output, with: []) }
 
     /// Advances the handshake, and leaves any unconsumed input in `bytes`. Returns whether the handshake is complete.
-    func continueHandshake(_ bytes: inout UnsafeRawBufferPointer) throws(TLSFailure) -> Bool {
+    func tryCompleteHandshake(consuming bytes: inout UnsafeRawBufferPointer) throws(TLSFailure) -> Bool {
         setInput(bytes)
         defer { bytes = takeUnreadInput() }
         let result = SSL_do_handshake(ssl)
@@ -76,16 +78,17 @@ final class TLSSession {
         throw TLSFailure("certificate verification failed: " + String(cString: X509_verify_cert_error_string(verdict)))
     }
 
-    /// Decrypts input into `plain`. Reads only whole records, so that no decrypted data stays buffered inside OpenSSL.
-    func read(
-        _ bytes: inout UnsafeRawBufferPointer, into plain: UnsafeMutableRawBufferPointer
+    /// Decrypts `bytes` into `plaintext`, and leaves any unconsumed input in `bytes`. Decrypts only whole TLS records,
+    /// so that no decrypted data stays buffered inside OpenSSL.
+    func decrypt(
+        _ bytes: inout UnsafeRawBufferPointer, into plaintext: UnsafeMutableRawBufferPointer
     ) -> (count: Int, stop: StopReason) {
         setInput(bytes)
         defer { bytes = takeUnreadInput() }
         var count = 0
-        while plain.count - count >= Self.recordBytes {
+        while plaintext.count - count >= Self.recordBytes {
             guard !input.isEmpty else { return (count, .needsInput) }
-            let result = SSL_read(ssl, plain.baseAddress?.advanced(by: count), Int32(Self.recordBytes))
+            let result = SSL_read(ssl, plaintext.baseAddress?.advanced(by: count), Int32(Self.recordBytes))
             guard receivedUpdates <= Self.maxConsecutiveKeyUpdates else {
                 ERR_clear_error()
                 return (
@@ -109,18 +112,18 @@ final class TLSSession {
         return (count, .bufferFull)
     }
 
-    /// Encrypts `plain`, which must not be empty.
-    func write(_ plain: UnsafeRawBufferPointer) throws(TLSFailure) {
+    /// Encrypts `plaintext`, which must not be empty, and queues the result for `takeBytesToSend`.
+    func encrypt(_ plaintext: UnsafeRawBufferPointer) throws(TLSFailure) {
         if sentRecords >= recordsPerKey, SSL_version(ssl) == TLS1_3_VERSION {
             sentRecords = 0
             try TLSFailure.throwUnlessSuccess(SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED))
         }
-        let records = (plain.count + Self.recordBytes - 1) / Self.recordBytes
+        let records = (plaintext.count + Self.recordBytes - 1) / Self.recordBytes
         sentRecords += records
         // Each record adds at most 29 bytes of overhead.
-        if output.isEmpty { output.reserveCapacity(plain.count + 32 * records) }
+        if output.isEmpty { output.reserveCapacity(plaintext.count + 32 * records) }
         var written = 0
-        try TLSFailure.throwUnlessSuccess(SSL_write_ex(ssl, plain.baseAddress, plain.count, &written))
+        try TLSFailure.throwUnlessSuccess(SSL_write_ex(ssl, plaintext.baseAddress, plaintext.count, &written))
     }
 
     /// Queues a `close_notify` alert. The peer may continue to send.
@@ -130,8 +133,8 @@ final class TLSSession {
     }
 
     private func setInput(_ bytes: UnsafeRawBufferPointer) {
-        // `SSL_get_error` treats any entry in this thread's error queue as a failure, including one left by a forged
-        // datagram.
+        // Clear this thread's OpenSSL error queue, because `SSL_get_error` would blame this session for an unrelated
+        // entry, such as one from decrypting a forged gossip datagram.
         ERR_clear_error()
         input = bytes
     }
@@ -145,8 +148,9 @@ final class TLSSession {
         guard let method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "apus") else { return nil }
         BIO_meth_set_read(method) { bio, target, capacity in
             BIO_clear_flags(bio, BIO_FLAGS_READ | BIO_FLAGS_SHOULD_RETRY)
-            // Enforce the limit here too, because a single `SSL_read` processes all pending key updates.
-            guard let session = TLSSession.fromPointer(BIO_get_data(bio)),
+            // Enforce the key update limit inside the read callback, because a single `SSL_read` processes all pending
+            // key updates before it returns.
+            guard let session = TLSSession.session(fromOpaquePointer: BIO_get_data(bio)),
                 session.receivedUpdates <= TLSSession.maxConsecutiveKeyUpdates
             else { return -1 }
             let count = min(Int(capacity), session.input.count)
@@ -159,7 +163,7 @@ final class TLSSession {
             return Int32(count)
         }
         BIO_meth_set_write(method) { bio, source, count in
-            TLSSession.fromPointer(BIO_get_data(bio))?.output += UnsafeRawBufferPointer(
+            TLSSession.session(fromOpaquePointer: BIO_get_data(bio))?.output += UnsafeRawBufferPointer(
                 start: source, count: Int(count))
             return count
         }

@@ -2,16 +2,16 @@ import ApusCCrypto
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// Chooses the cluster keys for links between nodes. It is consulted on the loop for every connection, because keys can
-/// change.
+/// Chooses the cluster keys for links between nodes. The policy is called on the event loop for every connection,
+/// because keys can change at run time.
 public protocol LinkKeyPolicy: AnyObject {
     /// Returns the key for a connection to `address`, or nil to connect in plaintext.
     func key(toDial address: Address) -> ClusterKey?
     /// Returns the key with the given ID, or nil if this node does not have it.
-    func key(accepting id: KeyID) -> ClusterKey?
+    func acceptedKey(withID id: KeyID) -> ClusterKey?
     var acceptsPlain: Bool { get }
     /// Called when a connection is rejected. The connection's owner is also notified, through `didFail`.
-    func handleRejection(_ peer: Address?, _ reason: LinkRejection)
+    func reportRejectedLink(peer: Address?, reason: LinkRejection)
 }
 
 /// The reason why two nodes could not establish a link.
@@ -22,7 +22,8 @@ public enum LinkRejection: Hashable, Sendable {
     case unknownKey(KeyID)
     /// The peer connected with TLS, but did not prove that it has a cluster key.
     case unproven(String)
-    /// This node connected with the given key, and the peer rejected the key or did not prove that it has it.
+    /// This node connected with the given key, and the peer either rejected the key or failed to prove that it has the
+    /// key.
     case handshakeFailed(KeyID, String)
     /// This node connected with the given key, and the peer closed the connection without responding. The peer may be
     /// exiting, or may run a version without cluster keys.
@@ -39,8 +40,10 @@ extension SecureNetwork {
     }
 }
 
-/// The TLS role of connections between nodes: TLS 1.3 with a pre-shared key and X25519. All members share the key, so
-/// it is the hello inside the connection that detects a redirection to another member.
+/// The TLS configuration of connections between nodes: TLS 1.3 with a pre-shared key and X25519.
+///
+/// All members share the key, so TLS cannot distinguish one member from another. The peer protocol's own handshake
+/// detects a connection that has reached the wrong member.
 final class TLSSharedKeyRole: TLSRole {
     private let policy: any LinkKeyPolicy
     private let recordsPerKey: Int
@@ -54,11 +57,13 @@ final class TLSSharedKeyRole: TLSRole {
 
     func makeOutboundSession(to address: Address) throws(TLSFailure) -> TLSSession? {
         guard let key = policy.key(toDial: address) else { return nil }
-        let session = try makeSession(SharedKeyHandshake(dialling: key))
-        // The context trusts no certificate authority, so a certificate cannot replace the key.
+        let session = try makeSession(for: SharedKeyHandshake(dialling: key))
+        // Require certificate verification. The context trusts no certificate authority, so a server cannot
+        // authenticate with a certificate instead of the cluster key.
         SSL_set_verify(session.ssl, SSL_VERIFY_PEER, nil)
         SSL_set_psk_use_session_callback(session.ssl) { ssl, _, identity, count, secret in
-            guard let handshake = TLSSession.fromSSL(ssl)?.sharedKey, let made = handshake.makePSKSession(for: ssl)
+            guard let handshake = TLSSession.session(owningSSL: ssl)?.sharedKey,
+                let made = handshake.makePSKSession(for: ssl)
             else { return 0 }
             identity?.pointee = UnsafePointer(handshake.identity.baseAddress)
             count?.pointee = handshake.identity.count
@@ -69,10 +74,11 @@ final class TLSSharedKeyRole: TLSRole {
     }
 
     func makeInboundSession() throws(TLSFailure) -> TLSSession {
-        let session = try makeSession(SharedKeyHandshake(accepting: policy))
+        let session = try makeSession(for: SharedKeyHandshake(accepting: policy))
         SSL_set_psk_find_session_callback(session.ssl) { ssl, identity, count, secret in
-            guard let handshake = TLSSession.fromSSL(ssl)?.sharedKey else { return 0 }
-            handshake.selectKey(String(decoding: UnsafeBufferPointer(start: identity, count: count), as: UTF8.self))
+            guard let handshake = TLSSession.session(owningSSL: ssl)?.sharedKey else { return 0 }
+            handshake.selectKey(
+                forPSKIdentity: String(decoding: UnsafeBufferPointer(start: identity, count: count), as: UTF8.self))
             // Without a pre-shared key the handshake fails, because there is no certificate.
             secret?.pointee = handshake.makePSKSession(for: ssl)
             return 1
@@ -80,24 +86,24 @@ final class TLSSharedKeyRole: TLSRole {
         return session
     }
 
-    func decidePlaintextConnection(from remote: Address?) -> PlaintextDecision {
+    func decisionForPlaintextConnection(from remote: Address?) -> PlaintextDecision {
         if policy.acceptsPlain { return .accept }
-        policy.handleRejection(remote, .plain)
+        policy.reportRejectedLink(peer: remote, reason: .plain)
         return .close
     }
 
-    func handleHandshakeFailure(_ session: TLSSession, with remote: Address?, _ failure: TLSFailure?) {
+    func reportHandshakeFailure(of session: TLSSession, with remote: Address?, failure: TLSFailure?) {
         guard let handshake = session.sharedKey else { return }
         if handshake.isClient, let id = handshake.key?.id {
-            policy.handleRejection(
-                remote, failure.map { .handshakeFailed(id, $0.description) } ?? .closedInHandshake(id))
+            policy.reportRejectedLink(
+                peer: remote, reason: failure.map { .handshakeFailed(id, $0.description) } ?? .closedInHandshake(id))
         } else if let failure {
-            policy.handleRejection(
-                remote, handshake.unknownKeyID.map { .unknownKey($0) } ?? .unproven(failure.description))
+            policy.reportRejectedLink(
+                peer: remote, reason: handshake.unknownKeyID.map { .unknownKey($0) } ?? .unproven(failure.description))
         }
     }
 
-    private func makeSession(_ handshake: SharedKeyHandshake) throws(TLSFailure) -> TLSSession {
+    private func makeSession(for handshake: SharedKeyHandshake) throws(TLSFailure) -> TLSSession {
         let session = try TLSSession(try cachedContext(), isClient: handshake.isClient, recordsPerKey: recordsPerKey)
         session.sharedKey = handshake
         return session
@@ -120,9 +126,10 @@ final class SharedKeyHandshake {
 
     private let policy: (any LinkKeyPolicy)?
     private(set) var key: ClusterKey?
-    /// The key ID that the client offered, if this node does not have that key.
+    /// The key ID that the client offered, if this node does not have that key. Nil otherwise.
     private(set) var unknownKeyID: KeyID?
-    /// The PSK identity: the client's key ID in hexadecimal. OpenSSL reads this buffer after the callback has returned.
+    /// The PSK identity: the client's key ID in hexadecimal. The buffer is stored here, because OpenSSL reads it after
+    /// the PSK callback has returned.
     let identity: UnsafeMutableBufferPointer<UInt8>
 
     init(dialling key: ClusterKey) {
@@ -142,13 +149,14 @@ final class SharedKeyHandshake {
 
     var isClient: Bool { policy == nil }
 
-    func selectKey(_ identity: String) {
+    func selectKey(forPSKIdentity identity: String) {
         let id = KeyID(identity)
-        key = id.flatMap { policy?.key(accepting: $0) }
+        key = id.flatMap { policy?.acceptedKey(withID: $0) }
         unknownKeyID = key == nil ? id : nil
     }
 
-    /// Returns the key as the `SSL_SESSION` that OpenSSL expects. The caller must free it.
+    /// Returns the cluster key as the `SSL_SESSION` that OpenSSL expects, which the caller must free. Returns nil if no
+    /// key is selected or OpenSSL fails.
     func makePSKSession(for ssl: OpaquePointer?) -> OpaquePointer? {
         guard let bytes = key?.linkKey, let secret = SSL_SESSION_new() else { return nil }
         guard let suite = SSL_CIPHER_find(ssl, Self.suite), SSL_SESSION_set_cipher(secret, suite) == 1,
@@ -163,7 +171,7 @@ final class SharedKeyHandshake {
 
     /// Throws unless the handshake used the pre-shared key. The system's `openssl.cnf` can add a certificate and
     /// trusted authorities to every context, which would let a handshake succeed without the key.
-    func verifyKeyWasUsed(_ session: TLSSession) throws(TLSFailure) {
+    func verifyKeyWasUsed(in session: TLSSession) throws(TLSFailure) {
         guard key != nil, SSL_session_reused(session.ssl) == 1 else {
             throw TLSFailure("the peer did not authenticate with a cluster key")
         }

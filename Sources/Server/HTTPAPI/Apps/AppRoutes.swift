@@ -77,7 +77,7 @@ extension API {
 
     private func findApp(for request: APIRequest) throws(Problem) -> AppSettings {
         let settings = try currentSettings()
-        guard let app = settings.app(request.pathParameter) else {
+        guard let app = settings.app(named: request.pathParameter) else {
             let nearest = nearestName(to: request.pathParameter, among: settings.apps.map(\.name))
             throw Problem(
                 .notFound,
@@ -91,9 +91,9 @@ extension API {
         let isDryRun = try isDryRun(request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard NodeName.isValid(request.pathParameter) else {
-            throw Problem.invalid("app", "\(nameRule), got \(quoted(request.pathParameter))")
+            throw Problem.invalid(at: "app", "\(nameRule), got \(quoted(request.pathParameter))")
         }
-        let draft = try AppParser.parse(request.body, name: request.pathParameter, now: clock())
+        let draft = try AppParser.parse(request.body, appName: request.pathParameter, now: clock())
         return try makeResponse(for: await service.settings.declareApp(draft, isDryRun: isDryRun), isDryRun: isDryRun)
     }
 
@@ -106,16 +106,17 @@ extension API {
     }
 
     private func isDryRun(_ request: APIRequest) throws(Problem) -> Bool {
-        try parseFlag("dry_run", try request.parseQuery(allowing: ["dry_run"]))
+        try parseBooleanParameter(named: "dry_run", in: try request.parseQuery(allowing: ["dry_run"]))
     }
 
     private func makeResponse(for outcome: AppOutcome, isDryRun: Bool) throws(Problem) -> Response {
         switch outcome {
-        case .applied(let report): return jsonResponse(AppReportDocument(report, isDryRun: isDryRun), reserving: 1024)
+        case .applied(let report):
+            return jsonResponse(AppReportDocument(report, isDryRun: isDryRun), reservingBytes: 1024)
         case .unknownTaskType(let type, let schedule, let nearest):
-            throw Problem.unknownTaskType(type, nearest: nearest, at: "/schedules/\(schedule)/task/task_type")
+            throw Problem.unknownTaskType(type, closestMatch: nearest, at: "/schedules/\(schedule)/task/task_type")
         case .unknownTimeZone(let reason, let schedule):
-            throw Problem.invalid("/schedules/\(schedule)/time_zone", reason)
+            throw Problem.invalid(at: "/schedules/\(schedule)/time_zone", reason)
         case .callbackUnsigned: throw Problem.callbackUnsigned
         case .memberTooOld(let node):
             throw Problem(
@@ -136,10 +137,10 @@ extension API {
 extension Schemas {
     static let appSchemas: [String: JSONValue] = [
         "App": app, "AppDraft": appDraft, "AppReport": AppReportDocument.objectSchema,
-        "Apps": object(["apps": array(reference("App"))]),
+        "Apps": object(["apps": array(reference(toSchema: "App"))]),
     ]
 
-    private static func entriesByName(_ schema: JSONValue, _ description: String) -> JSONValue {
+    private static func namedDeclarationsSchema(valueSchema schema: JSONValue, description: String) -> JSONValue {
         [
             "type": ["object", "null"], "additionalProperties": schema,
             "maxProperties": .integer(Int64(Limits.declaredParts)), "description": .string(description),
@@ -148,28 +149,33 @@ extension Schemas {
 
     /// The schema of a task type's defaults, which are a subset of the submission fields.
     private static let typeDefaults: JSONValue = {
-        var properties: [String: JSONValue] = [:]  // Bound: one entry per defaultable field.
-        for name in SubmissionParser.defaultableFieldNames { properties[name] = submission()["properties"]?[name] }
+        var properties: [String: JSONValue] = [:]  // Bound: one entry per field that can have a default.
+        for name in SubmissionParser.defaultableFieldNames {
+            properties[name] = submissionSchema()["properties"]?[name]
+        }
         return ["type": "object", "additionalProperties": false, "properties": .object(properties)]
     }()
 
     static let appDraft: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "types": entriesByName(
-                typeDefaults,
-                "Defaults for submitted tasks, keyed by task type. They take precedence over the queue's defaults."),
-            "queues": entriesByName(
-                reference("QueueChange"), "Queue settings keyed by name, with the fields of PATCH /api/queues/{queue}."),
-            "schedules": entriesByName(
-                reference("ScheduleDraft"), "Schedules keyed by name, with the fields of PUT /api/schedules/{schedule}."
+            "types": namedDeclarationsSchema(
+                valueSchema: typeDefaults,
+                description:
+                    "Defaults for submitted tasks, keyed by task type. They take precedence over the queue's defaults."),
+            "queues": namedDeclarationsSchema(
+                valueSchema: reference(toSchema: "QueueChange"),
+                description: "Queue settings keyed by name, with the fields of PATCH /api/queues/{queue}."),
+            "schedules": namedDeclarationsSchema(
+                valueSchema: reference(toSchema: "ScheduleDraft"),
+                description: "Schedules keyed by name, with the fields of PUT /api/schedules/{schedule}."
             ),
         ],
     ]
 
     static let app = object([
         "name": string, "types": ["type": "object", "additionalProperties": typeDefaults],
-        "queues": ["type": "object", "additionalProperties": reference("QueueSettings")],
+        "queues": ["type": "object", "additionalProperties": reference(toSchema: "QueueSettings")],
         "schedules": array(string),
     ])
 }

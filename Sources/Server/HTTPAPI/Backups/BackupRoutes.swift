@@ -17,7 +17,8 @@ enum BackupRoutes {
                     + "tasks and workflows. Concatenate the pages to form the backup file.",
                 parameters: [
                     .query("after", ["type": "string"], "The `after` value from the last line of the previous page."),
-                    flagParameter("only_settings", "Export only the settings, in a single page."),
+                    booleanQueryParameter(
+                        named: "only_settings", description: "Export only the settings, in a single page."),
                 ],
                 responses: [
                     .init(
@@ -27,7 +28,7 @@ enum BackupRoutes {
                         schema: nil, mediaType: API.ndjsonMediaType)
                 ],
                 problems: [.invalidInput, .olderMember, .unavailable]),
-            handler: { try await $0.handleExport($1) }),
+            handler: { try await $0.handleExportBackup($1) }),
         Route(
             method: .post, path: "/api/import", scope: .admin,
             operation: Operation(
@@ -35,19 +36,21 @@ enum BackupRoutes {
                 summary:
                     "Import complete lines of a backup, in their original order. Existing tasks are skipped, so a request is safe to repeat.",
                 parameters: [
-                    flagParameter("paused", "Pause the affected queues before importing."),
-                    flagParameter(
-                        "keep_settings", "Keep the cluster's current settings, and skip those in the backup."),
-                    flagParameter(
-                        "foreign", "Also import tasks that came from this cluster and have since been deleted."),
+                    booleanQueryParameter(named: "paused", description: "Pause the affected queues before importing."),
+                    booleanQueryParameter(
+                        named: "keep_settings",
+                        description: "Keep the cluster's current settings, and skip those in the backup."),
+                    booleanQueryParameter(
+                        named: "foreign",
+                        description: "Also import tasks that came from this cluster and have since been deleted."),
                 ],
                 body: "BackupLine", isBodyOptional: true, acceptsNDJSON: true,
                 responses: [.init(status: 200, description: "A summary of the import.", schema: "Restored")],
                 problems: [.contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .unavailable]),
-            handler: { try await $0.handleImport($1) }),
+            handler: { try await $0.handleImportBackup($1) }),
     ]
 
-    private static func flagParameter(_ name: String, _ description: String) -> Operation.Parameter {
+    private static func booleanQueryParameter(named name: String, description: String) -> Operation.Parameter {
         Operation.Parameter.query(name, ["type": "boolean", "const": true], description)
     }
 }
@@ -56,13 +59,13 @@ extension API {
     fileprivate static let ndjsonMediaType = "application/x-ndjson"
 
     /// Handles `GET /api/export`.
-    func handleExport(_ request: APIRequest) async throws -> Response {
+    func handleExportBackup(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["after", "only_settings"])
-        let onlySettings = try parseFlag("only_settings", query)
-        // A paging loop in a shell script starts with an empty `after`.
+        let onlySettings = try parseBooleanParameter(named: "only_settings", in: query)
+        // Treat an empty `after` as absent, because a paging loop in a shell script starts with an empty variable.
         let after = query["after"].flatMap { $0.isEmpty ? nil : $0 }
         guard after == nil || !onlySettings else {
-            throw Problem.invalid("?after", "cannot be combined with only_settings, which returns a single page")
+            throw Problem.invalid(at: "?after", "cannot be combined with only_settings, which returns a single page")
         }
         do throws(BackupFailure) {
             let page = try await service.backups.exportBackup(after: after, onlySettings: onlySettings)
@@ -73,13 +76,13 @@ extension API {
     }
 
     /// Handles `POST /api/import`.
-    func handleImport(_ request: APIRequest) async throws -> Response {
+    func handleImportBackup(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["paused", "keep_settings", "foreign"])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: true)
         var options = RestoreOptions()
-        options.pausesQueues = try parseFlag("paused", query)
-        options.keepsSettings = try parseFlag("keep_settings", query)
-        options.isForeign = try parseFlag("foreign", query)
+        options.pausesQueues = try parseBooleanParameter(named: "paused", in: query)
+        options.keepsSettings = try parseBooleanParameter(named: "keep_settings", in: query)
+        options.isForeign = try parseBooleanParameter(named: "foreign", in: query)
         do throws(BackupFailure) {
             return jsonResponse(
                 ImportSummaryDocument(report: try await service.backups.restoreBackup(request.body, options)))
@@ -92,7 +95,7 @@ extension API {
 extension Problem {
     fileprivate init(_ failure: BackupFailure) {
         switch failure {
-        case .invalid(let location, let reason): self = .invalid(location, reason)
+        case .invalid(let location, let reason): self = .invalid(at: location, reason)
         case .memberTooOld(let node):
             self.init(.olderMember, "\(node) runs an older version that does not support backups; upgrade it first")
         case .rejected(.tooManySchedules), .rejected(.schedulesTooLarge):

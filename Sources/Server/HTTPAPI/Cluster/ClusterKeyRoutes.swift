@@ -27,14 +27,14 @@ enum ClusterKeyRoutes {
                 id: "requireClusterKey", summary: "Reject nodes that do not have the cluster key.",
                 responses: [.init(status: 200, description: "All nodes now require the key.", schema: "ClusterKey")],
                 problems: [.wrongState, .unavailable]),
-            handler: { try await $0.setClusterKeyRequired(true, $1) }),
+            handler: { try await $0.setClusterKeyRequired(true, for: $1) }),
         Route(
             method: .post, path: "/api/cluster/key/relax", scope: .admin,
             operation: Operation(
                 id: "relaxClusterKey", summary: "Accept nodes without the cluster key again.",
                 responses: [.init(status: 200, description: "The key is no longer required.", schema: "ClusterKey")],
                 problems: [.unavailable]),
-            handler: { try await $0.setClusterKeyRequired(false, $1) }),
+            handler: { try await $0.setClusterKeyRequired(false, for: $1) }),
     ]
 }
 
@@ -48,14 +48,14 @@ extension API {
         return report
     }
 
-    fileprivate func setClusterKeyRequired(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
+    fileprivate func setClusterKeyRequired(_ isRequired: Bool, for request: APIRequest) async throws -> Response {
         var report = try await fetchKeyReport(for: request)
         if isRequired, !report.isRequired, let blocker = report.requirementBlocker {
             throw Problem(
                 .wrongState, "\(blocker); nothing was changed", title: "Cluster key cannot be required yet")
         }
-        // Members without cluster key support could not decode this change. A cluster with such members does not
-        // require a key anyway.
+        // Skip the settings change if the key already is optional and stays so, and some member may not support cluster
+        // keys. Such a member could not decode the change.
         if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {
             report.isRequired = try await changeSettings(.requireClusterKey(isRequired)).requiresClusterKey
         } else if await service.settings.currentSettings()?.requiresClusterKey != false {

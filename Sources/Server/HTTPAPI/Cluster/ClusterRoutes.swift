@@ -58,13 +58,13 @@ enum ClusterRoutes {
                 id: "drainNode",
                 summary: "Drain this node. It stops taking new work, and finishes or hands over its tasks.",
                 responses: [.init(status: 202, description: "Draining has started.", schema: "Status")]),
-            handler: { try await $0.handleDrain($1) }),
+            handler: { try await $0.handleDrainThisNode($1) }),
         Route(
             method: .post, path: "/api/cluster/leave", scope: .admin,
             operation: Operation(
                 id: "leaveCluster", summary: "Drain this node, then stop its process.",
                 responses: [.init(status: 202, description: "Draining has started.", schema: "Status")]),
-            handler: { try await $0.handleLeave($1) }),
+            handler: { try await $0.handleLeaveCluster($1) }),
     ]
 
     static let healthChecks: [Route] = [
@@ -105,7 +105,7 @@ extension API {
 
     /// Handles `GET /api/cluster`.
     func handleGetCluster(_ request: APIRequest) async throws -> Response {
-        jsonResponse(ClusterDocument(await service.monitoring.clusterReport()), reserving: 8192)
+        jsonResponse(ClusterDocument(await service.monitoring.clusterReport()), reservingBytes: 8192)
     }
 
     /// Handles `GET /api/cluster/recovery`.
@@ -114,36 +114,40 @@ extension API {
             throw Problem.unavailable(
                 "\(service.nodeName) has not joined a cluster yet, so there is nothing to recover")
         }
-        return jsonResponse(RecoveryDocument(report), reserving: 4096)
+        return jsonResponse(RecoveryDocument(report), reservingBytes: 4096)
     }
 
     /// Handles `POST /api/cluster/recover`.
     func handleRecoverCluster(_ request: APIRequest) async throws -> Response {
         let giveUpText = try request.parseQuery(allowing: ["give_up"])["give_up"] ?? "false"
         guard let isGivingUp = Bool(giveUpText) else {
-            throw Problem.invalid("?give_up", "must be true or false, got \(quoted(giveUpText))")
+            throw Problem.invalid(at: "?give_up", "must be true or false, got \(quoted(giveUpText))")
         }
         switch await service.admin.forceRecovery(abandoningLedgers: isGivingUp) {
         case .forced(let view, let report):
-            return jsonResponse(RecoveryDocument(report, forcedView: view), reserving: 4096)
+            return jsonResponse(RecoveryDocument(report, forcedView: view), reservingBytes: 4096)
         case .rejected(let reason): throw Problem(.notNeeded, reason)
         case .unavailable(let reason): throw Problem.unavailable(reason)
         }
     }
 
     /// Handles `POST /api/cluster/drain`.
-    func handleDrain(_ request: APIRequest) async throws -> Response { startDraining(leave: false, status: "draining") }
-
-    /// Handles `POST /api/cluster/leave`.
-    func handleLeave(_ request: APIRequest) async throws -> Response { startDraining(leave: true, status: "leaving") }
-
-    private func startDraining(leave: Bool, status: String) -> Response {
-        // Draining takes as long as the node's tasks run, so it is not awaited. Clients can poll `/api/cluster`.
-        Task { [service] in await service.admin.drain(leave: leave) }
-        return acceptedResponse(status, at: service.nodeName)
+    func handleDrainThisNode(_ request: APIRequest) async throws -> Response {
+        startDraining(thenLeave: false, responseStatus: "draining")
     }
 
-    func acceptedResponse(_ status: String, at node: NodeName) -> Response {
+    /// Handles `POST /api/cluster/leave`.
+    func handleLeaveCluster(_ request: APIRequest) async throws -> Response {
+        startDraining(thenLeave: true, responseStatus: "leaving")
+    }
+
+    private func startDraining(thenLeave: Bool, responseStatus: String) -> Response {
+        // Draining takes as long as the node's tasks run, so it is not awaited. Clients can poll `/api/cluster`.
+        Task { [service] in await service.admin.drain(thenLeave: thenLeave) }
+        return acceptedResponse(nodeStatus: responseStatus, node: service.nodeName)
+    }
+
+    func acceptedResponse(nodeStatus status: String, node: NodeName) -> Response {
         jsonResponse(StatusDocument(status: status, node: node.rawValue), status: .accepted)
     }
 

@@ -6,29 +6,30 @@ enum LogLevelParser {
     static func parse(_ body: [UInt8]) throws(Problem) -> (level: Logger.Level, time: Duration?) {
         var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
         var level: Logger.Level?
-        var time: UInt64?
+        var durationMilliseconds: UInt64?
         do {
-            try readBody(&reader, &level, &time)
-            try reader.parser.expectEndOfInput()
+            try readFields(from: &reader, level: &level, durationMilliseconds: &durationMilliseconds)
+            try reader.parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
-        if level == nil, reader.errors.isEmpty { reader.reportError("/level", "is required") }
+        if level == nil, reader.errors.isEmpty { reader.reportError(at: "/level", "is required") }
         guard let level, reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "log level") }
-        return (level, time.map { .milliseconds(Int64($0)) })
+        return (level, durationMilliseconds.map { .milliseconds(Int64($0)) })
     }
 
-    private static func readBody(
-        _ reader: inout FieldReader, _ level: inout Logger.Level?, _ time: inout UInt64?
+    private static func readFields(
+        from reader: inout FieldReader, level: inout Logger.Level?, durationMilliseconds: inout UInt64?
     ) throws(JSONError) {
-        guard try reader.expectRootObject(describedAs: "an object with \"level\"") else { return }
+        guard try reader.validateRootIsObject(describedAs: "an object with \"level\"") else { return }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: ["level", "for"])
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             if key == "level" {
-                level = try reader.readEnumCase(fieldPointer) { $0.rawValue }
+                level = try reader.readEnumCase(at: fieldPointer) { $0.rawValue }
             } else {
-                time = try reader.readDuration(fieldPointer, upTo: Limits.logLevelOverrideSeconds, allowsZero: false)
+                durationMilliseconds = try reader.readSecondsAsMilliseconds(
+                    at: fieldPointer, maxSeconds: Limits.logLevelOverrideSeconds, allowsZero: false)
             }
         }
     }

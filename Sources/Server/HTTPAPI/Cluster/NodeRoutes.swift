@@ -17,7 +17,7 @@ enum NodeRoutes {
                 parameters: [nodeParameter],
                 responses: [.init(status: 202, description: "Draining has started.", schema: "Status")],
                 problems: [.notFound, .unavailable]),
-            handler: { try await $0.handleDrainNode($1, leave: false) }),
+            handler: { try await $0.handleDrainNode($1, thenLeave: false) }),
         Route(
             method: .post, path: "/api/nodes/{node}/leave", scope: .admin,
             operation: Operation(
@@ -26,7 +26,7 @@ enum NodeRoutes {
                 parameters: [nodeParameter],
                 responses: [.init(status: 202, description: "Removal has started.", schema: "Status")],
                 problems: [.notFound, .unavailable]),
-            handler: { try await $0.handleDrainNode($1, leave: true) }),
+            handler: { try await $0.handleDrainNode($1, thenLeave: true) }),
         Route(
             method: .put, path: "/api/nodes/{node}/log-level", scope: .admin,
             operation: Operation(
@@ -45,12 +45,12 @@ enum NodeRoutes {
 }
 
 extension API {
-    /// Handles `POST /api/nodes/{node}/drain` and `/leave`. The response is the same as from `/api/cluster/drain` and
-    /// `/leave` on that node.
-    func handleDrainNode(_ request: APIRequest, leave: Bool) async throws -> Response {
+    /// Handles `POST /api/nodes/{node}/drain` and `POST /api/nodes/{node}/leave`. The response is the same as if the
+    /// named node had received `POST /api/cluster/drain` or `POST /api/cluster/leave`.
+    func handleDrainNode(_ request: APIRequest, thenLeave: Bool) async throws -> Response {
         let name = try nodeName(from: request)
-        try requireSuccess(await service.admin.drainNode(name, leave: leave), from: name)
-        return acceptedResponse(leave ? "leaving" : "draining", at: name)
+        try requireSuccess(await service.admin.drainNode(name, thenLeave: thenLeave), from: name)
+        return acceptedResponse(nodeStatus: thenLeave ? "leaving" : "draining", node: name)
     }
 
     /// Handles `PUT /api/nodes/{node}/log-level`.
@@ -101,7 +101,7 @@ extension Schemas {
             "for": secondsSchema(
                 description:
                     "Restore the previous level after this many seconds. If null, the level stays until the next change.",
-                upTo: Limits.logLevelOverrideSeconds),
+                maxSeconds: Limits.logLevelOverrideSeconds),
         ],
     ]
 }

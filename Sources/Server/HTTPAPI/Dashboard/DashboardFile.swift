@@ -35,7 +35,7 @@ struct DashboardFile: Sendable {
 
     /// Returns whether an `Accept-Encoding` header allows gzip and does not prefer the identity encoding (RFC 9110,
     /// section 12.5.3).
-    static func prefersGzip(_ acceptEncoding: String?) -> Bool {
+    static func clientPrefersGzip(acceptEncoding: String?) -> Bool {
         var gzip: Double?
         var identity: Double?
         var wildcard: Double?
@@ -68,22 +68,24 @@ struct DashboardFile: Sendable {
 extension API {
     /// Handles `GET /`.
     func handleGetDashboard(_ request: APIRequest) async throws -> Response {
-        var response = try dashboardFileResponse("index.html", for: request)
+        var response = try dashboardFileResponse(fileName: "index.html", for: request)
         response.headers[.contentSecurityPolicy] = contentSecurityPolicy(
-            allowing: await service.monitoring.clientAddresses())
+            allowing: await service.monitoring.memberHTTPAddresses())
         return response
     }
 
     /// Handles `GET /assets/{file}`.
     func handleGetAsset(_ request: APIRequest) async throws -> Response {
-        try dashboardFileResponse(request.pathParameter, for: request)
+        try dashboardFileResponse(fileName: request.pathParameter, for: request)
     }
 
-    private func dashboardFileResponse(_ name: String, for request: APIRequest) throws(Problem) -> Response {
+    private func dashboardFileResponse(fileName name: String, for request: APIRequest) throws(Problem) -> Response {
         guard let file = DashboardFile.all[name] else {
             throw Problem(.notFound, "the dashboard has no file named \(quoted(name))")
         }
-        let gzipped = DashboardFile.prefersGzip(request.headers[.acceptEncoding]) ? DashboardFile.gzipped[name] : nil
+        let gzipped =
+            DashboardFile.clientPrefersGzip(acceptEncoding: request.headers[.acceptEncoding])
+            ? DashboardFile.gzipped[name] : nil
         // Each encoding is a separate representation, so it needs its own strong entity tag.
         let tag = gzipped == nil ? "\"\(file.digest)\"" : "\"\(file.digest)-gzip\""
         // Browsers revalidate on every load, so a page never mixes files from two versions.
@@ -99,10 +101,11 @@ extension API {
         return Response(status: .ok, headers: headers, body: gzipped ?? file.bytes)
     }
 
-    /// Returns the dashboard's Content Security Policy. The policy allows connections only to cluster members, so that
-    /// the page can fail over to another node.
+    /// Returns the dashboard's Content Security Policy. The page may connect only to the cluster's members and
+    /// configured public origins. All members are allowed, so that the page can fail over to another node.
     private func contentSecurityPolicy(allowing members: [Address]) -> String {
-        // Only newer browsers apply `'self'` to WebSocket schemes, so this node is listed explicitly among the members.
+        // List the WebSocket origins explicitly, including this node's own, because older browsers do not apply
+        // `'self'` to WebSocket URLs.
         let origins =
             members.map { "\(isSecure ? "https" : "http")://\($0)" } + originGuard.publicOrigins.map(\.description)
         let connectSources = Set(origins.map { "\($0) ws\($0.dropFirst(4))" }).sorted().joined(separator: " ")

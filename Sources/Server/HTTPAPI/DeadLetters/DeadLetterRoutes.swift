@@ -14,7 +14,7 @@ enum DeadLetterRoutes {
             operation: Operation(
                 id: "listDeadLetters",
                 summary: "List dead letters (permanently failed tasks), newest first, without payloads.",
-                parameters: deadLetterFilters + Operation.Parameter.pagination(of: "Tasks"),
+                parameters: deadLetterFilters + Operation.Parameter.paginationParameters(forListOf: "Tasks"),
                 responses: [.init(status: 200, description: "A page of dead letters.", schema: "TaskList")],
                 problems: [.invalidInput]),
             handler: { try await $0.handleListDeadLetters($1) }),
@@ -27,11 +27,15 @@ enum DeadLetterRoutes {
                 parameters: deadLetterFilters,
                 responses: [.init(status: 200, description: "The groups, largest first.", schema: "LetterGroups")],
                 problems: [.invalidInput]),
-            handler: { try await $0.handleGroupDeadLetters($1) }),
-        bulkChangeRoute("retry", id: "retryDeadLetters", "Retry all dead letters that match a filter.") {
+            handler: { try await $0.handleListDeadLetterGroups($1) }),
+        bulkChangeRoute(
+            action: "retry", operationID: "retryDeadLetters", summary: "Retry all dead letters that match a filter."
+        ) {
             try await $0.handleRetryDeadLetters($1)
         },
-        bulkChangeRoute("purge", id: "purgeDeadLetters", "Delete all dead letters that match a filter.") {
+        bulkChangeRoute(
+            action: "purge", operationID: "purgeDeadLetters", summary: "Delete all dead letters that match a filter."
+        ) {
             try await $0.handlePurgeDeadLetters($1)
         },
         Route(
@@ -71,16 +75,16 @@ enum DeadLetterRoutes {
                 "Only dead letters whose error has this type, contains this text, or belongs to the group with this `message`."
             ),
             .group, .text,
-        ] + Operation.Parameter.timeRange(of: "dead letters that failed")
+        ] + Operation.Parameter.timeRangeParameters(describing: "dead letters that failed")
 
     private static func bulkChangeRoute(
-        _ action: String, id: String, _ summary: String,
+        action: String, operationID: String, summary: String,
         _ handler: @escaping @Sendable (API, APIRequest) async throws -> Response
     ) -> Route {
         Route(
             method: .post, path: "/api/dead-letters/\(action)", scope: .admin,
             operation: Operation(
-                id: id, summary: summary, body: "LetterFilter", isBodyOptional: true,
+                id: operationID, summary: summary, body: "LetterFilter", isBodyOptional: true,
                 responses: [
                     .init(
                         status: 200, description: "The number of dead letters that were retried or deleted.",
@@ -100,31 +104,31 @@ extension API {
         var query = try parseDeadLetterQuery(parameters)
         try readPagination(parameters, into: &query)
         let page = await service.tasks.tasks(matching: query)
-        return jsonResponse(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
+        return jsonResponse(TaskListDocument(page), reservingBytes: 256 + 1024 * page.tasks.count)
     }
 
     /// Handles `GET /api/dead-letters/groups`.
-    func handleGroupDeadLetters(_ request: APIRequest) async throws -> Response {
+    func handleListDeadLetterGroups(_ request: APIRequest) async throws -> Response {
         let query = try parseDeadLetterQuery(
             try request.parseQuery(allowing: DeadLetterRoutes.deadLetterFilters.map(\.name)))
         let document = DeadLetterGroupsDocument(await service.deadLetters.deadLetterGroups(matching: query))
-        return jsonResponse(document, reserving: 256 + 512 * document.groups.count)
+        return jsonResponse(document, reservingBytes: 256 + 512 * document.groups.count)
     }
 
     /// Handles `GET /api/dead-letters/{id}`.
     func handleGetDeadLetter(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
-        let task = try await mapLookupErrors(forTask: id, gone: deadLetterGoneProblem(id)) {
+        let task = try await mapLookupErrors(forTask: id, ifNoLongerStored: deadLetterGoneProblem(for: id)) {
             try await service.tasks.task(id, wait: nil).requireSnapshot()
         }
         guard task.status == .failed else {
             throw Problem(.notFound, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
         }
-        return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+        return jsonResponse(TaskDocument(task), reservingBytes: 1024 + task.spec.payload.count)
     }
 
-    func deadLetterGoneProblem(_ id: TaskID) -> Problem {
+    func deadLetterGoneProblem(for id: TaskID) -> Problem {
         Problem(.notFound, "task \(id) is no longer in the dead-letter queue", id: id)
     }
 
@@ -132,7 +136,8 @@ extension API {
     func handleRetryDeadLetter(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
-        // A cancelled or expired task could be retried, but is not a dead letter.
+        // Reject finished tasks that did not fail. The retry operation would accept a cancelled or expired task, but
+        // this route is only for dead letters.
         if case .found(let task) = await service.tasks.task(id, wait: nil), task.status.isFinal, task.status != .failed
         {
             throw Problem(.wrongState, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
@@ -172,19 +177,21 @@ extension API {
     private func applyChange(_ change: TaskChange, toDeadLetters ids: [TaskID]) async -> DeadLetterChangeDocument {
         var document = DeadLetterChangeDocument(
             DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []), isPurge: change == .purge)
-        // Retrying one step restarts the other failed steps of its workflow, so all tasks are looked up first.
+        // Look up all tasks before retrying any, because retrying one workflow step also restarts the workflow's other
+        // failed steps, which would then no longer look like dead letters.
         var workflows: [TaskID: TaskID] = [:]
         var notDeadLetters: Set<TaskID> = []
         for id in change == .retry ? ids : [] {
             guard case .found(let task) = await service.tasks.task(id, wait: nil) else { continue }
-            // A cancelled or expired task could be retried, but is not a dead letter.
+            // Skip tasks that did not fail. The retry operation would accept a cancelled or expired task, but this
+            // route is only for dead letters.
             if task.status != .failed { notDeadLetters.insert(id) }
             if let part = task.spec.workflow, part.isStep { workflows[id] = part.workflow }
         }
         var retried: Set<TaskID> = []
         var changed: [TaskID] = []
         for id in ids {
-            // Dropped: the response lists the task as skipped.
+            // Dropped: the error from changing one task, because the response lists that task as skipped.
             switch notDeadLetters.contains(id) ? nil : try? await service.tasks.applyChange(change, to: id) {
             case .applied:
                 changed.append(id)
@@ -220,7 +227,7 @@ extension Schemas {
             "task_type": nullable(["type": "string", "minLength": 1]),
             "age": secondsSchema(
                 description: "Only dead letters that failed at least this many seconds ago.",
-                upTo: Limits.horizonSeconds),
+                maxSeconds: Limits.horizonSeconds),
             "since": described(time, "Only dead letters that failed at or after this time."),
             "until": described(time, "Only dead letters that failed before this time."),
             "group": described(errorGroup, "The ID of an error group from /api/errors."),

@@ -72,7 +72,7 @@ extension API {
         let overview = await service.deadLetters.errorGroups(
             matching: TaskQuery(queue: query.queue, taskType: query.taskType))
         let document = ErrorsDocument(overview, text: query.text)
-        return jsonResponse(document, reserving: 256 + 1024 * document.errors.count)
+        return jsonResponse(document, reservingBytes: 256 + 1024 * document.errors.count)
     }
 
     /// Handles `GET /api/dead-letters/retries/{retry}`.
@@ -80,7 +80,7 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         guard let id = RetryID(request.pathParameter) else {
             throw Problem.invalid(
-                "retry",
+                at: "retry",
                 "must be the `id` from a retry response, such as 5f3a9c01-37, got \(quoted(request.pathParameter))"
             )
         }

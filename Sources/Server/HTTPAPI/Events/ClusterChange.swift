@@ -11,16 +11,17 @@ enum ClusterChange: Hashable, Sendable {
     case recovery(Failover)
 
     /// Returns the changes between two snapshots in causal order: members, then the view, then failovers.
-    static func changesBetween(_ last: ClusterLiveStats, and stats: ClusterLiveStats) -> [ClusterChange] {
+    static func changesBetween(_ previousStats: ClusterLiveStats, and currentStats: ClusterLiveStats) -> [ClusterChange]
+    {
         var changes: [ClusterChange] = []
-        for member in stats.members {
-            let previous = last.members.first { $0.name == member.name }
+        for member in currentStats.members {
+            let previous = previousStats.members.first { $0.name == member.name }
             guard previous?.state != member.state || previous?.generation != member.generation else { continue }
             changes.append(.member(member, was: previous?.state))
         }
-        if stats.viewNumber != last.viewNumber { changes.append(.view(stats)) }
-        let known = Dictionary(last.failovers.map { (Key($0), $0) }, uniquingKeysWith: { first, _ in first })
-        for failover in stats.failovers {
+        if currentStats.viewNumber != previousStats.viewNumber { changes.append(.view(currentStats)) }
+        let known = Dictionary(previousStats.failovers.map { (Key($0), $0) }, uniquingKeysWith: { first, _ in first })
+        for failover in currentStats.failovers {
             guard let previous = known[Key(failover)] else {
                 changes.append(.failover(failover))
                 continue
@@ -41,7 +42,7 @@ enum ClusterChange: Hashable, Sendable {
 }
 
 extension ClusterLiveStats {
-    /// The failovers that all nodes reported, oldest first.
+    /// The failovers reported by any node, oldest first.
     var failovers: [Failover] {
         nodes.values.flatMap(\.failovers).sorted { ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term) }
     }

@@ -1,10 +1,10 @@
 import ApusPrimitives
 import DequeModule
 
-/// The events that a slow client has not received yet. The backlog keeps only the newest state event per subject, and a
-/// bounded queue of the most recent other events.
+/// The events that a slow client has not received yet. For events that carry a full state, the backlog keeps only the
+/// newest one per event kind or task. All other events go into a bounded queue that drops its oldest events.
 struct EventBacklog {
-    private var latestStates: [Subject: StreamEvent] = [:]  // Bound: one per kind or followed task.
+    private var latestStates: [Subject: StreamEvent] = [:]  // Bound: one entry per event kind or followed task.
     private var queuedEvents: Deque<StreamEvent> = []
     private var bytes = 0
     /// The number of dropped events of each kind.

@@ -13,8 +13,8 @@ final class EventClient: @unchecked Sendable {
     private var backlog = EventBacklog()
     /// The time of the last write to the stream.
     private var writtenAt: Instant
-    /// Whether the client has lost its authorization. A dismissed client gets no more events, and the next poll closes
-    /// its stream.
+    /// Whether the client has lost its authorization. If true, the client gets no more events, and the next keep-alive
+    /// check closes its stream.
     private var isDismissed = false
     /// Creates the `lagging` event from the counts of dropped events.
     private let makeLaggingEvent: ([StreamEvent.Kind: Int]) -> StreamEvent

@@ -5,62 +5,65 @@ import ApusService
 // Writes the JSON fields of each kind of stream event.
 
 extension JSONObjectWriter<StreamEvent.Field> {
-    mutating func putHelloFields(_ stats: ClusterLiveStats, interval: Duration, isResumed: Bool, scheme: String) {
-        put(.now, stats.at)
-        put(.cluster, stats.cluster)
-        put(.clusterID, stats.clusterID?.description)
-        put(.interval, interval.secondsValue)
-        put(.resumed, isResumed)
-        // Older versions reject unknown parameters, so the dashboard uses only the features listed here.
-        put(
+    mutating func writeHelloEventFields(
+        _ stats: ClusterLiveStats, pollInterval: Duration, isResumed: Bool, urlScheme: String
+    ) {
+        writeMember(.now, stats.at)
+        writeMember(.cluster, stats.cluster)
+        writeMember(.clusterID, stats.clusterID?.description)
+        writeMember(.interval, pollInterval.secondsValue)
+        writeMember(.resumed, isResumed)
+        // The dashboard reads this list to learn which features the node supports, because older nodes reject unknown
+        // request parameters.
+        writeMember(
             .capabilities,
             [
                 "max_age", "search", "waiting", "errors", "workflows", "past", "troubles", "alerts", "archive",
                 "approvals", "paused_workflows", "time_range",
             ])
-        put(.members, stats.members.map { MemberAddress(member: $0, scheme: scheme) })
+        writeMember(.members, stats.members.map { MemberAddress(member: $0, scheme: urlScheme) })
     }
 
-    mutating func putChangeFields(_ change: ClusterChange) {
+    mutating func writeChangeEventFields(_ change: ClusterChange) {
         switch change {
         case .member(let member, let was):
-            put(.name, member.name.rawValue)
-            put(.state, member.state.rawValue)
-            put(.was, was?.rawValue)
-            put(.generation, member.generation.rawValue)
+            writeMember(.name, member.name.rawValue)
+            writeMember(.state, member.state.rawValue)
+            writeMember(.was, was?.rawValue)
+            writeMember(.generation, member.generation.rawValue)
         case .view(let stats):
-            put(.number, stats.viewNumber)
-            put(.members, stats.members.lazy.filter { $0.state != .joining }.map(\.name.rawValue))
-            put(.voters, stats.voters.map(\.rawValue))
-            put(.ledgers, stats.ledgers.map { LedgerPlacement($0, stats) })
+            writeMember(.number, stats.viewNumber)
+            writeMember(.members, stats.members.lazy.filter { $0.state != .joining }.map(\.name.rawValue))
+            writeMember(.voters, stats.voters.map(\.rawValue))
+            writeMember(.ledgers, stats.ledgers.map { LedgerPlacement($0, stats) })
         case .failover(let failover):
-            put(.ledger, failover.ledger.rawValue)
-            put(.term, failover.term.rawValue)
-            put(.from, failover.from.rawValue)
-            put(.to, failover.to.rawValue)
-            put(.recovered, failover.recovered)
-            put(.lastHeard, failover.progress?.lastContact)
-            put(.decidedAt, failover.progress?.detectedAt)
-            put(.wasRunning, failover.progress?.interrupted)
-            put(.firstStart, failover.progress?.firstStart)
-            put(.left, failover.progress?.remaining)
+            writeMember(.ledger, failover.ledger.rawValue)
+            writeMember(.term, failover.term.rawValue)
+            writeMember(.from, failover.from.rawValue)
+            writeMember(.to, failover.to.rawValue)
+            writeMember(.recovered, failover.recovered)
+            writeMember(.lastHeard, failover.progress?.lastContact)
+            writeMember(.decidedAt, failover.progress?.detectedAt)
+            writeMember(.wasRunning, failover.progress?.interrupted)
+            writeMember(.firstStart, failover.progress?.firstStart)
+            writeMember(.left, failover.progress?.remaining)
         case .recovery(let failover):
-            put(.ledger, failover.ledger.rawValue)
-            put(.term, failover.term.rawValue)
-            put(.firstStart, failover.progress?.firstStart)
-            put(.left, failover.progress?.remaining)
-            put(.restarted, failover.progress?.interrupted)
+            writeMember(.ledger, failover.ledger.rawValue)
+            writeMember(.term, failover.term.rawValue)
+            writeMember(.firstStart, failover.progress?.firstStart)
+            writeMember(.left, failover.progress?.remaining)
+            writeMember(.restarted, failover.progress?.interrupted)
         }
     }
 
-    mutating func putSampleFields(_ stats: ClusterLiveStats) {
-        put(.nodes) { json in
+    mutating func writeSampleEventFields(_ stats: ClusterLiveStats) {
+        writeMember(.nodes) { json in
             let names = Set(stats.members.lazy.filter { $0.state != .left }.map(\.name)).union(stats.nodes.keys)
             json.writeObject(names.sorted().map { (key: $0.rawValue, value: stats.nodes[$0].map(NodeSample.init)) })
         }
-        put(.queues) { json in QueueSamples(stats).write(to: &json) }
-        put(.ledgers, stats.ledgers.map { LedgerPlacement($0, stats) })
-        put(.flows) { json in
+        writeMember(.queues) { json in QueueSamples(stats).write(to: &json) }
+        writeMember(.ledgers, stats.ledgers.map { LedgerPlacement($0, stats) })
+        writeMember(.flows) { json in
             json.writeArray(
                 stats.nodes.sorted { $0.key < $1.key }.flatMap { runner, node in
                     node.stolen.map { TaskFlow(owner: $0.owner, runner: runner, count: $0.count) }
@@ -76,10 +79,10 @@ private struct MemberAddress: JSONWritable {
     enum CodingKeys: String, CodingKey { case name, http, ready }
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.name, member.name.rawValue)
-            object.put(.http, "\(scheme)://\(member.http)")
-            object.put(.ready, member.state == .alive)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.name, member.name.rawValue)
+            object.writeMember(.http, "\(scheme)://\(member.http)")
+            object.writeMember(.ready, member.state == .alive)
         }
     }
 }
@@ -97,11 +100,11 @@ private struct LedgerPlacement: JSONWritable {
     enum CodingKeys: String, CodingKey { case id, primary, backups, open }
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.id, ledger.id.rawValue)
-            object.put(.primary, ledger.primary.rawValue)
-            object.put(.backups, ledger.backups.map(\.rawValue))
-            object.put(.open, open)
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.id, ledger.id.rawValue)
+            object.writeMember(.primary, ledger.primary.rawValue)
+            object.writeMember(.backups, ledger.backups.map(\.rawValue))
+            object.writeMember(.open, open)
         }
     }
 }
@@ -116,19 +119,19 @@ private struct NodeSample: JSONWritable {
     }
 
     func write(to json: inout JSONWriter) {
-        json.writeObject(CodingKeys.self) { object in
-            object.put(.slots, stats.slots)
-            object.put(.running) { json in
+        json.writeObject(keyedBy: CodingKeys.self) { object in
+            object.writeMember(.slots, stats.slots)
+            object.writeMember(.running) { json in
                 json.writeObject(stats.running.map { (key: $0.owner.rawValue, value: $0.count) })
             }
-            object.put(.ready, stats.load.ready)
-            object.put(.open, stats.load.unfinished)
-            object.put(.done, stats.completed)
-            object.put(.failed, stats.failed)
-            object.put(.accepted, stats.accepted)
-            object.put(.deadLetters, stats.deadLetters)
-            object.put(.oldest, Double(stats.load.oldestAge) / 10)
-            object.put(.draining, stats.load.isDraining)
+            object.writeMember(.ready, stats.load.ready)
+            object.writeMember(.open, stats.load.unfinished)
+            object.writeMember(.done, stats.completed)
+            object.writeMember(.failed, stats.failed)
+            object.writeMember(.accepted, stats.accepted)
+            object.writeMember(.deadLetters, stats.deadLetters)
+            object.writeMember(.oldest, Double(stats.load.oldestAge) / 10)
+            object.writeMember(.draining, stats.load.isDraining)
         }
     }
 }
@@ -144,11 +147,11 @@ private struct QueueSamples: JSONWritable {
         enum CodingKeys: String, CodingKey { case oldest, ready, running, paused }
 
         func write(to json: inout JSONWriter) {
-            json.writeObject(CodingKeys.self) { object in
-                object.put(.oldest, oldest?.secondsValue)
-                object.put(.ready, ready)
-                object.put(.running, running)
-                object.put(.paused, isPaused)
+            json.writeObject(keyedBy: CodingKeys.self) { object in
+                object.writeMember(.oldest, oldest?.secondsValue)
+                object.writeMember(.ready, ready)
+                object.writeMember(.running, running)
+                object.writeMember(.paused, isPaused)
             }
         }
     }
@@ -160,9 +163,9 @@ private struct QueueSamples: JSONWritable {
         enum CodingKeys: String, CodingKey { case queues, ready }
 
         func write(to json: inout JSONWriter) {
-            json.writeObject(CodingKeys.self) { object in
-                object.put(.queues, queues)
-                object.put(.ready, ready)
+            json.writeObject(keyedBy: CodingKeys.self) { object in
+                object.writeMember(.queues, queues)
+                object.writeMember(.ready, ready)
             }
         }
     }

@@ -29,17 +29,19 @@ final class EventHub: @unchecked Sendable {
     private var warnings: [String] = []
     private var lastEventNumber: UInt64 = 0
     private var replayBuffer = EventReplayBuffer()
-    /// The newest state event of each kind, for newly connected clients.
+    /// The newest full-state event of each kind, which is sent to newly connected clients.
     private var latestStates: [StreamEvent.Kind: StreamEvent] = [:]  // Bound: one entry per event kind.
     private lazy var follower = TaskFollower(service, on: scheduler) { [weak self] id, document in
         self?.makeEvent(.task, of: id) { object in
-            object.put(.taskID, id)
-            object.put(.task, document)
+            object.writeMember(.taskID, id)
+            object.writeMember(.task, document)
         }
     }
     /// Newly connected clients that are waiting for the first statistics.
     private var pendingClients: [(ResponseStream, EventRequest)] = []
 
+    /// Creates a hub. Polling starts when the first client connects.
+    ///
     /// - Parameter keepAliveInterval: The idle time after which each client gets a keep-alive.
     init(
         _ service: any ClusterService, isReadOnly: Bool = false, isSecure: Bool = false,
@@ -65,7 +67,7 @@ final class EventHub: @unchecked Sendable {
 
     // MARK: Clients
 
-    func addClient(_ stream: ResponseStream, _ request: EventRequest) {
+    func addClient(stream: ResponseStream, request: EventRequest) {
         let isFresh = stats != nil && scheduler.now - statsReceivedAt < Limits.eventPollInterval * 4
         pendingClients.append((stream, request))
         stream.onEnd = { [self] in
@@ -85,7 +87,7 @@ final class EventHub: @unchecked Sendable {
                     // The next cluster report covers the changes that the client missed.
                     isReportDue = true
                     return makeEvent(.lagging) { object in
-                        object.put(.skipped) { json in
+                        object.writeMember(.skipped) { json in
                             json.writeObject(
                                 skipped.map { (key: $0.key.rawValue, value: $0.value) }.sorted { $0.key < $1.key })
                         }
@@ -97,8 +99,8 @@ final class EventHub: @unchecked Sendable {
             let missed = last.flatMap { self.missedEvents(since: $0.number) }
             client.send(
                 makeEvent(.hello) {
-                    $0.putHelloFields(stats, interval: interval, isResumed: missed != nil, scheme: scheme)
-                    $0.put(.readOnly, isReadOnly)
+                    $0.writeHelloEventFields(stats, pollInterval: interval, isResumed: missed != nil, urlScheme: scheme)
+                    $0.writeMember(.readOnly, isReadOnly)
                 })
             if let missed { for event in missed { client.send(event) } }
             if missed == nil, isReportFresh, let report = latestStates[.cluster] { client.send(report) }
@@ -115,17 +117,17 @@ final class EventHub: @unchecked Sendable {
         scheduler.now - reportedAt <= Limits.fullReportInterval && latestStates[.cluster] != nil
     }
 
-    /// Returns the stored events after event `number`. Nil if the replay buffer does not reach back that far, or the
-    /// number is unknown.
-    private func missedEvents(since number: UInt64) -> [StreamEvent]? {
-        number <= lastEventNumber ? replayBuffer.events(after: number) : nil
+    /// Returns the stored events that follow `eventNumber`. Returns nil if the replay buffer does not reach back that
+    /// far, or no event with that number has been sent.
+    private func missedEvents(since eventNumber: UInt64) -> [StreamEvent]? {
+        eventNumber <= lastEventNumber ? replayBuffer.events(after: eventNumber) : nil
     }
 
     private var byeEvent: StreamEvent {
         makeEvent(.bye) { object in
-            object.put(.reason, "the node is shutting down")
+            object.writeMember(.reason, "the node is shutting down")
             let others = (stats?.members ?? []).filter { $0.state == .alive && $0.name != self.service.nodeName }
-            object.put(.tryOthers, others.map { "\(self.scheme)://\($0.http)" })
+            object.writeMember(.tryOthers, others.map { "\(self.scheme)://\($0.http)" })
         }
     }
 
@@ -152,26 +154,26 @@ final class EventHub: @unchecked Sendable {
         isFetchingStats = true
         Task(executorPreference: scheduler.taskExecutor) { [self] in
             let stats = await service.monitoring.liveStats()
-            scheduler.execute { self.handleStats(stats) }
+            scheduler.execute { self.broadcastEvents(from: stats) }
         }
     }
 
-    private func handleStats(_ next: ClusterLiveStats) {
+    private func broadcastEvents(from newStats: ClusterLiveStats) {
         isFetchingStats = false
         let last = stats
-        (stats, statsReceivedAt) = (next, scheduler.now)
+        (stats, statsReceivedAt) = (newStats, scheduler.now)
         if let last {
-            let changes = ClusterChange.changesBetween(last, and: next)
-            for change in changes { broadcast(change.kind) { $0.putChangeFields(change) } }
+            let changes = ClusterChange.changesBetween(last, and: newStats)
+            for change in changes { broadcast(change.kind) { $0.writeChangeEventFields(change) } }
             isReportDue = isReportDue || changes.contains { $0.kind != .recovery }
         }
-        broadcast(.sample) { $0.putSampleFields(next) }
+        broadcast(.sample) { $0.writeSampleEventFields(newStats) }
         admitPendingClients()
         if isReportDue || scheduler.now - reportedAt > Limits.fullReportInterval { broadcastClusterReport() }
     }
 
-    /// Fetches and broadcasts the full cluster document. The document needs a potentially slow request to every node,
-    /// so samples do not wait for it.
+    /// Fetches and broadcasts the full cluster report. The report is fetched separately from the live statistics,
+    /// because it needs a potentially slow request to every node.
     private func broadcastClusterReport() {
         guard !isReporting else { return }
         (isReporting, isReportDue, reportedAt) = (true, false, scheduler.now)
@@ -179,10 +181,10 @@ final class EventHub: @unchecked Sendable {
             let document = ClusterDocument(await service.monitoring.clusterReport())
             scheduler.execute { [self] in
                 isReporting = false
-                broadcast(.cluster) { $0.put(.cluster, document) }
+                broadcast(.cluster) { $0.writeMember(.cluster, document) }
                 guard document.warnings != warnings else { return }
                 warnings = document.warnings
-                broadcast(.warning) { $0.put(.warnings, document.warnings) }
+                broadcast(.warning) { $0.writeMember(.warnings, document.warnings) }
             }
         }
     }
@@ -191,15 +193,16 @@ final class EventHub: @unchecked Sendable {
 
     private func makeEvent(
         _ kind: StreamEvent.Kind, of task: TaskID? = nil,
-        _ put: (inout JSONObjectWriter<StreamEvent.Field>) -> Void
+        _ writeFields: (inout JSONObjectWriter<StreamEvent.Field>) -> Void
     ) -> StreamEvent {
         lastEventNumber += 1
         let node = stats?.respondingNode ?? NodeID(name: service.nodeName, generation: Generation(0))
-        return StreamEvent(kind, of: task, lastEventNumber, from: node, at: scheduler.timestamp, put)
+        return StreamEvent(kind, of: task, lastEventNumber, from: node, at: scheduler.timestamp, writeFields)
     }
 
-    private func broadcast(_ kind: StreamEvent.Kind, _ put: (inout JSONObjectWriter<StreamEvent.Field>) -> Void) {
-        let event = makeEvent(kind, put)
+    private func broadcast(_ kind: StreamEvent.Kind, _ writeFields: (inout JSONObjectWriter<StreamEvent.Field>) -> Void)
+    {
+        let event = makeEvent(kind, writeFields)
         if kind.isState { latestStates[kind] = event }
         if kind != .sample { replayBuffer.append(event, at: scheduler.now) }
         for client in clients.values { client.send(event) }
@@ -222,7 +225,8 @@ extension Limits {
     static let eventClients = 100
     /// The minimum interval between polls of the cluster's statistics.
     static let eventPollInterval = Duration.milliseconds(250)
-    /// The poll interval per member, which slows polling in a large cluster, where hundreds of responses are costly.
+    /// The poll interval is at least this duration times the number of members. Large clusters are polled less often,
+    /// because every member responds to each poll.
     static let eventPollIntervalPerMember = Duration.milliseconds(10)
     /// The interval at which the full cluster report is sent even if nothing has changed.
     static let fullReportInterval = Duration.seconds(10)

@@ -20,10 +20,10 @@ struct EventReplayBuffer {
         }
     }
 
-    /// Returns the events after event `number`. Nil if any of them was evicted.
-    func events(after number: UInt64) -> [StreamEvent]? {
-        guard number >= lastEvictedNumber else { return nil }
-        return entries.lazy.map(\.event).filter { $0.number > number }
+    /// Returns the events that follow `eventNumber`, or nil if any of them has been evicted.
+    func events(after eventNumber: UInt64) -> [StreamEvent]? {
+        guard eventNumber >= lastEvictedNumber else { return nil }
+        return entries.lazy.map(\.event).filter { $0.number > eventNumber }
     }
 }
 

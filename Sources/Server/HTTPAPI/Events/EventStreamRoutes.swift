@@ -12,7 +12,8 @@ struct EventRequest: Sendable {
     var wantsChanges = true
     /// The tasks that the client follows.
     var tasks: [TaskID] = []
-    /// The ID of the last event that the client received, from this node or another node.
+    /// The ID of the last event that the client received, from this node or another node. Nil if the client is not
+    /// resuming a stream.
     var after: String?
     var transport = StreamEvent.Transport.eventStream
     /// Returns whether the client is still authorized. Called before each event is sent.
@@ -85,17 +86,17 @@ extension API {
     func handleEventStream(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(allowing: ["topics", "task", "after"])
         var eventRequest = EventRequest(after: parameters["after"] ?? request.headers[.lastEventID])
-        if let list = parameters["task"] {
-            eventRequest.tasks = try await parseFollowedTasks(list)
+        if let commaSeparatedIDs = parameters["task"] {
+            eventRequest.tasks = try await parseFollowedTaskIDs(commaSeparatedIDs)
             (eventRequest.wantsSamples, eventRequest.wantsChanges) = (false, false)
         }
         eventRequest.isAllowed = { [authenticator, caller, scope = eventRequest.tasks.isEmpty ? Scope.watch : .task] in
-            authenticator?.authorizationProblem(for: caller, scope) == nil
+            authenticator?.authorizationProblem(for: caller, scope: scope) == nil
         }
         if let topics = parameters["topics"] {
             let named = Set(topics.split(separator: ",").map(String.init))
             guard !named.isEmpty, named.isSubset(of: ["cluster", "samples"]) else {
-                throw Problem.invalid("?topics", "must be cluster, samples or both, got \(quoted(topics))")
+                throw Problem.invalid(at: "?topics", "must be cluster, samples or both, got \(quoted(topics))")
             }
             eventRequest.wantsSamples = named.contains("samples")
             eventRequest.wantsChanges = named.contains("cluster")
@@ -106,13 +107,13 @@ extension API {
         guard await !events.isAtClientLimit() else {
             throw Problem.unavailable(
                 "this node has reached its limit of \(Limits.eventClients) event stream clients; try another node",
-                retryAfter: 10)
+                retryAfterSeconds: 10)
         }
         if let key = try WebSocketUpgrade.handshakeKey(of: request.request.head) {
             eventRequest.transport = .webSocket
-            var response = WebSocketUpgrade.handshakeResponse(to: key) { [eventRequest] stream in
-                Self.handleControlFrames(of: stream)
-                events.addClient(stream, eventRequest)
+            var response = WebSocketUpgrade.handshakeResponse(forClientKey: key) { [eventRequest] stream in
+                Self.respondToWebSocketControlFrames(on: stream)
+                events.addClient(stream: stream, request: eventRequest)
             }
             // Browsers close the connection unless the server selects one of the offered subprotocols.
             if Caller.webSocketProtocols(in: request.headers).contains(Caller.webSocketProtocol[...]) {
@@ -124,31 +125,31 @@ extension API {
             status: .ok,
             headers: [
                 .contentType: "text/event-stream", .accelBuffering: "no",
-            ], stream: { [eventRequest] in events.addClient($0, eventRequest) })
+            ], stream: { [eventRequest] in events.addClient(stream: $0, request: eventRequest) })
     }
 
-    private func parseFollowedTasks(_ list: String) async throws -> [TaskID] {
+    private func parseFollowedTaskIDs(_ commaSeparatedIDs: String) async throws -> [TaskID] {
         if let token = caller?.token, token.scopes.implied.isDisjoint(with: Scope.task.grantingScopes) {
-            throw Problem.missingScope(token, .task)
+            throw Problem.missingScope(token, required: .task)
         }
-        let names = list.split(separator: ",", omittingEmptySubsequences: false)
+        let names = commaSeparatedIDs.split(separator: ",", omittingEmptySubsequences: false)
         guard names.count <= Limits.followedTasks else {
-            throw Problem.invalid("?task", "must list at most \(Limits.followedTasks) tasks, got \(names.count)")
+            throw Problem.invalid(at: "?task", "must list at most \(Limits.followedTasks) tasks, got \(names.count)")
         }
         var ids: [TaskID] = []
         for name in names {
             guard let id = TaskID(String(name)) else {
-                throw Problem.invalid("?task", "must be comma-separated task IDs (UUIDs), got \(quoted(name))")
+                throw Problem.invalid(at: "?task", "must be comma-separated task IDs (UUIDs), got \(quoted(name))")
             }
-            if case .unknown = await service.tasks.task(id, wait: nil) { throw taskNotFoundProblem(id) }
-            try await requireWithinPatterns(id)
+            if case .unknown = await service.tasks.task(id, wait: nil) { throw taskNotFoundProblem(for: id) }
+            try await requireTokenAllows(id)
             if !ids.contains(id) { ids.append(id) }
         }
         return ids
     }
 
     /// Responds to the client's WebSocket ping and close frames, and ignores its text messages.
-    private static func handleControlFrames(of stream: ResponseStream) {
+    private static func respondToWebSocketControlFrames(on stream: ResponseStream) {
         let parser = Mutex(WebSocketParser())
         stream.onReceive = { bytes in
             do throws(WebSocketParser.Violation) {
@@ -158,12 +159,12 @@ extension API {
                     case .text: break
                     case .ping(let payload): stream.write(WebSocketFrame.pong(payload))
                     case .close(let code):
-                        stream.write(WebSocketFrame.close(code ?? 1000))
+                        stream.write(WebSocketFrame.close(statusCode: code ?? 1000))
                         return stream.end()
                     }
                 }
             } catch {
-                stream.write(WebSocketFrame.close(error.code))
+                stream.write(WebSocketFrame.close(statusCode: error.code))
                 stream.end()
             }
         }
@@ -172,19 +173,21 @@ extension API {
     /// Handles `GET /api/history`.
     func handleGetHistory(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(allowing: ["seconds"] + Operation.Parameter.historyRange.map(\.name))
-        if parameters.keys.contains(where: { $0 != "seconds" }) { return try await handleGetMetricsHistory(parameters) }
+        if parameters.keys.contains(where: { $0 != "seconds" }) {
+            return try await handleGetMetricsHistory(queryParameters: parameters)
+        }
         let text = parameters["seconds"] ?? "\(Limits.statsSamples)"
         guard let seconds = Int(text), (1...Limits.statsSamples).contains(seconds) else {
             throw Problem.invalid(
-                "?seconds", "must be an integer from 1 to \(Limits.statsSamples), got \(quoted(text))")
+                at: "?seconds", "must be an integer from 1 to \(Limits.statsSamples), got \(quoted(text))")
         }
-        let history = await service.monitoring.recentSamples(seconds: seconds)
-        return jsonResponse(SampleHistoryDocument(history, seconds: seconds, until: clock()), reserving: 32 << 10)
+        let history = await service.monitoring.recentSamples(lastSeconds: seconds)
+        return jsonResponse(SampleHistoryDocument(history, seconds: seconds, until: clock()), reservingBytes: 32 << 10)
     }
 }
 
 extension HTTPField.Name {
-    static let lastEventID = constant("Last-Event-ID")
+    static let lastEventID = fromLiteral("Last-Event-ID")
 }
 
 extension Schemas {

@@ -18,7 +18,7 @@ struct StreamEvent: Sendable {
     }
 
     let kind: Kind
-    /// The task that the event refers to, for a `task` event.
+    /// The task that a `task` event refers to. Nil for all other kinds of event.
     let task: TaskID?
     let number: UInt64
     /// The event encoded as a Server-Sent Events message.
@@ -48,10 +48,12 @@ struct StreamEvent: Sendable {
         }
     }
 
-    /// - Parameter put: Writes the fields that are specific to this kind of event.
+    /// Creates and encodes an event.
+    ///
+    /// - Parameter writeFields: Writes the JSON fields that are specific to this kind of event.
     init(
         _ kind: Kind, of task: TaskID? = nil, _ number: UInt64, from node: NodeID, at now: Timestamp,
-        _ put: (inout JSONObjectWriter<Field>) -> Void
+        _ writeFields: (inout JSONObjectWriter<Field>) -> Void
     ) {
         self.kind = kind
         self.task = task
@@ -60,12 +62,12 @@ struct StreamEvent: Sendable {
         var json = JSONWriter(reserving: 1024)
         json.writeRaw("id: \(id)\nevent: \(kind.rawValue)\ndata: ".utf8)
         let start = json.bytes.count
-        json.writeObject(Field.self) { object in
-            object.put(.id, id)
-            object.put(.type, kind.rawValue)
-            object.put(.at, now)
-            object.put(.node, node.name.rawValue)
-            put(&object)
+        json.writeObject(keyedBy: Field.self) { object in
+            object.writeMember(.id, id)
+            object.writeMember(.type, kind.rawValue)
+            object.writeMember(.at, now)
+            object.writeMember(.node, node.name.rawValue)
+            writeFields(&object)
         }
         jsonRange = start..<json.bytes.count
         json.writeRaw("\n\n".utf8)

@@ -14,12 +14,13 @@ final class TaskFollower: @unchecked Sendable {
         var state: State?
         var last: StreamEvent?
         var isFinished = false
-        /// The ID of the task's current polling loop. An earlier loop may still be waiting for a response, which is
-        /// then ignored.
+        /// The ID of the task's current polling loop. A late response to an earlier polling loop has a different ID and
+        /// is ignored.
         var pollID = 0
     }
 
-    /// The fields whose change triggers an event. Timestamps are excluded, because owners recompute them.
+    /// The task fields whose change triggers an event. Timestamps are excluded, because the task's owner recomputes
+    /// them, so they can differ between polls of an unchanged task.
     private struct State: Hashable {
         let status: TaskStatus
         let run: UInt32
@@ -40,10 +41,12 @@ final class TaskFollower: @unchecked Sendable {
     private let service: any ClusterService
     private let scheduler: any Scheduler
     private let event: (TaskID, TaskDocument?) -> StreamEvent?
-    private var followed: [TaskID: Followed] = [:]  // Bound: `Limits.followedTasks` per client.
+    private var followed: [TaskID: Followed] = [:]  // Bound: at most `Limits.followedTasks` entries per client.
     private var lastPollID = 0
 
-    /// - Parameter event: Creates an event from a task's document. The document is nil if no node has the task any
+    /// Creates a follower with no tasks.
+    ///
+    /// - Parameter event: Creates an event from a task's document. The document is nil if no node stores the task any
     ///   more.
     init(
         _ service: any ClusterService, on scheduler: any Scheduler,
@@ -64,7 +67,7 @@ final class TaskFollower: @unchecked Sendable {
             }
             followed[id]?.clients[ObjectIdentifier(client)] = client
             if let last = followed[id]?.last { client.send(last) }
-            if isNew { pollTask(id, lastPollID) }
+            if isNew { pollTask(id, pollID: lastPollID) }
         }
     }
 
@@ -75,14 +78,14 @@ final class TaskFollower: @unchecked Sendable {
         }
     }
 
-    private func pollTask(_ id: TaskID, _ pollID: Int) {
+    private func pollTask(_ id: TaskID, pollID: Int) {
         Task(executorPreference: scheduler.taskExecutor) { [self] in
             let lookup = await service.tasks.task(id, wait: nil)
-            scheduler.execute { self.handleLookup(lookup, of: id, pollID) }
+            scheduler.execute { self.publishChangesAndScheduleNextPoll(from: lookup, of: id, pollID: pollID) }
         }
     }
 
-    private func handleLookup(_ lookup: TaskLookup, of id: TaskID, _ pollID: Int) {
+    private func publishChangesAndScheduleNextPoll(from lookup: TaskLookup, of id: TaskID, pollID: Int) {
         guard let known = followed[id], known.pollID == pollID else { return }
         // Polling slows down as more tasks are followed, so that it does not overload their owners.
         var delay = max(Limits.eventPollInterval, .milliseconds(followed.count))
@@ -91,7 +94,7 @@ final class TaskFollower: @unchecked Sendable {
             let state = State(task)
             if state != known.state {
                 followed[id]?.state = state
-                notifyFollowers(id, TaskDocument(task, isSummary: true))
+                notifyFollowers(of: id, document: TaskDocument(task, isSummary: true))
             }
             followed[id]?.isFinished = task.status.isFinal
             // Each poll transfers the whole task, so tasks with large payloads are polled less often.
@@ -99,22 +102,24 @@ final class TaskFollower: @unchecked Sendable {
         case .archived(let document):
             followed[id]?.isFinished = true
             // Events are buffered for slow clients, so they omit payloads and results, which may be large.
-            // Dropped: clients then get the final event without a document.
+            // Dropped: a decoding error, because clients still get the final event, only without the task's document.
             var summary = try? JSONDecoder().decode(TaskDocument.self, from: Data(document))
             summary?.payload = nil
             summary?.checkpoint = nil
             summary?.result = nil
-            notifyFollowers(id, summary)
+            notifyFollowers(of: id, document: summary)
         case .unknown, .expired:
             followed[id]?.isFinished = true
-            notifyFollowers(id, nil)
+            notifyFollowers(of: id, document: nil)
         case .unavailable: break
         }
         guard followed[id]?.isFinished == false else { return }
-        _ = scheduler.schedule(after: delay) { [self] in if followed[id]?.pollID == pollID { pollTask(id, pollID) } }
+        _ = scheduler.schedule(after: delay) { [self] in
+            if followed[id]?.pollID == pollID { pollTask(id, pollID: pollID) }
+        }
     }
 
-    private func notifyFollowers(_ id: TaskID, _ document: TaskDocument?) {
+    private func notifyFollowers(of id: TaskID, document: TaskDocument?) {
         guard let event = event(id, document) else { return }
         followed[id]?.last = event
         for client in followed[id]?.clients.values ?? [:].values { client.send(event) }

@@ -8,14 +8,17 @@ import HTTPTypes
 /// The routes that complete or fail waiting tasks, and send signals.
 enum ExternalCompletionAndSignalRoutes {
     static let all: [Route] = [
-        externalCompletionRoute("complete", "Complete (approve) an apus.wait task.", body: "LeaseResult") {
+        externalCompletionRoute(
+            action: "complete", summary: "Complete (approve) an apus.wait task.", bodySchemaName: "LeaseResult"
+        ) {
             body throws(Problem) in
             .value(try LeaseParser.parseResult(body))
         },
         externalCompletionRoute(
-            "fail",
-            "Fail (reject) an apus.wait task. The error type defaults to `rejected`, and the failure is permanent.",
-            body: "LeaseError"
+            action: "fail",
+            summary:
+                "Fail (reject) an apus.wait task. The error type defaults to `rejected`, and the failure is permanent.",
+            bodySchemaName: "LeaseError"
         ) { body throws(Problem) in
             var failure = try LeaseParser.parseFailure(body.isEmpty ? Array("{}".utf8) : body)
             if failure.type == "handler_error" { failure.type = "rejected" }
@@ -27,7 +30,8 @@ enum ExternalCompletionAndSignalRoutes {
                 id: "sendSignal",
                 summary:
                     "Send a signal to the tasks that wait for it. Tasks that start waiting later also receive it, until its TTL expires.",
-                parameters: [signalParameter, .ttl(default: "a week")], body: "SignalValue", isBodyOptional: true,
+                parameters: [signalParameter, .ttlQueryParameter(defaultDescription: "a week")], body: "SignalValue",
+                isBodyOptional: true,
                 responses: [
                     .init(
                         status: 200,
@@ -42,13 +46,13 @@ enum ExternalCompletionAndSignalRoutes {
     ]
 
     private static func externalCompletionRoute(
-        _ action: String, _ summary: String, body: String,
-        _ read: @escaping @Sendable ([UInt8]) throws(Problem) -> ExternalCompletionRequest
+        action: String, summary: String, bodySchemaName: String,
+        _ parseBody: @escaping @Sendable ([UInt8]) throws(Problem) -> ExternalCompletionRequest
     ) -> Route {
         Route(
             method: .post, path: "/api/tasks/{id}/\(action)", scope: .submit, patternCheck: .task,
             operation: Operation(
-                id: "\(action)Task", summary: summary, parameters: [.id], body: body, isBodyOptional: true,
+                id: "\(action)Task", summary: summary, parameters: [.id], body: bodySchemaName, isBodyOptional: true,
                 responses: [
                     .init(
                         status: 200,
@@ -59,7 +63,7 @@ enum ExternalCompletionAndSignalRoutes {
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
                     .resultExpired, .unavailable, .unconfirmed,
                 ]),
-            handler: { try await $0.handleExternalCompletion($1, read) })
+            handler: { try await $0.handleCompleteOrFailTask($1, parseBody: parseBody) })
     }
 
     private static let signalParameter = Operation.Parameter(
@@ -67,7 +71,7 @@ enum ExternalCompletionAndSignalRoutes {
 }
 
 extension Operation.Parameter {
-    static func ttl(default defaultValue: String) -> Self {
+    static func ttlQueryParameter(defaultDescription defaultValue: String) -> Self {
         .query(
             "ttl", ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.horizonSeconds))],
             "Retention time in seconds. Defaults to \(defaultValue).")
@@ -84,20 +88,22 @@ extension Schemas {
 
 extension API {
     /// Handles `POST /api/tasks/{id}/complete` and `POST /api/tasks/{id}/fail`.
-    func handleExternalCompletion(_ request: APIRequest, _ read: ([UInt8]) throws(Problem) -> ExternalCompletionRequest)
+    func handleCompleteOrFailTask(
+        _ request: APIRequest, parseBody: ([UInt8]) throws(Problem) -> ExternalCompletionRequest
+    )
         async throws -> Response
     {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         if !request.body.isEmpty { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
-        let completion = try read(request.body)
-        if case .failure = completion { try await requireWorkflowWithinPatterns(of: id) }
+        let completion = try parseBody(request.body)
+        if case .failure = completion { try await requireTokenAllowsWorkflow(containing: id) }
         let gone = Problem(.resultExpired, "task \(id) has finished and is no longer stored", id: id)
-        let outcome: ExternalCompletionOutcome = try await mapLookupErrors(forTask: id, gone: gone) {
+        let outcome: ExternalCompletionOutcome = try await mapLookupErrors(forTask: id, ifNoLongerStored: gone) {
             do {
                 return try await service.tasks.completeExternally(id, with: completion)
             } catch TaskLookupError.archived(let document) {
-                return try Self.outcome(ofArchived: document)
+                return try Self.completionOutcome(fromArchivedTask: document)
             }
         }
         switch outcome {
@@ -115,23 +121,25 @@ extension API {
         }
     }
 
-    private static func outcome(ofArchived document: [UInt8]) throws(TaskLookupError) -> ExternalCompletionOutcome {
-        func stringField(_ name: Substring) -> String? {
-            JSONPullParser.value(at: [name], in: document).map {
+    private static func completionOutcome(fromArchivedTask document: [UInt8]) throws(TaskLookupError)
+        -> ExternalCompletionOutcome
+    {
+        func stringField(named name: Substring) -> String? {
+            JSONPullParser.rawValue(atPath: [name], in: document).map {
                 String(decoding: $0.dropFirst().dropLast(), as: UTF8.self)
             }
         }
-        guard stringField("task_type") == TaskSpec.waitType else { return .completedByHandler }
-        guard let status = stringField("status").flatMap({ TaskStatus(name: $0) }) else { throw .expired }
+        guard stringField(named: "task_type") == TaskSpec.waitType else { return .completedByHandler }
+        guard let status = stringField(named: "status").flatMap({ TaskStatus(name: $0) }) else { throw .expired }
         return .finished(status, isRecorded: false)
     }
 
     /// Handles `POST /api/signals/{signal}`.
     func handleSendSignal(_ request: APIRequest) async throws -> Response {
-        let lifetime = try parseTTL(
-            try request.parseQuery(allowing: ["ttl"]), default: Limits.defaultSignalTTLMilliseconds)
+        let lifetime = try parseTTLMilliseconds(
+            from: try request.parseQuery(allowing: ["ttl"]), default: Limits.defaultSignalTTLMilliseconds)
         guard FieldReader.isValidSignalName(request.pathParameter) else {
-            throw Problem.invalid("signal", "\(FieldReader.signalRule), got \(quoted(request.pathParameter))")
+            throw Problem.invalid(at: "signal", "\(FieldReader.signalRule), got \(quoted(request.pathParameter))")
         }
         var value = Array("null".utf8)
         if !request.body.isEmpty {
@@ -139,21 +147,21 @@ extension API {
             do throws(JSONError) {
                 var parser = JSONPullParser(request.body)
                 value = Array(request.body[try parser.skipValue()])
-                try parser.expectEndOfInput()
+                try parser.requireEndOfInput()
             } catch {
-                throw Problem.malformed(error)
+                throw Problem.malformedJSON(error)
             }
         }
         let (id, isRecorded) = try requireValueStored(
-            await service.sendSignal(request.pathParameter, value: value, for: lifetime))
+            await service.sendSignal(request.pathParameter, value: value, retentionMilliseconds: lifetime))
         return jsonResponse(ExternalCompletionDocument(id: id, status: .completed, isRecorded: isRecorded))
     }
 
-    /// Reads the `ttl` query parameter, which is in seconds, and returns the value in milliseconds.
-    func parseTTL(_ query: [String: String], default defaultValue: UInt64) throws(Problem) -> UInt64 {
+    /// Reads the `ttlQueryParameter` query parameter, which is in seconds, and returns the value in milliseconds.
+    func parseTTLMilliseconds(from query: [String: String], default defaultValue: UInt64) throws(Problem) -> UInt64 {
         guard let text = query["ttl"] else { return defaultValue }
         guard let seconds = Int(text), (1...Limits.horizonSeconds).contains(seconds) else {
-            throw Problem.invalid("?ttl", "must be from 1 to \(Limits.horizonSeconds) seconds, got \(quoted(text))")
+            throw Problem.invalid(at: "?ttl", "must be from 1 to \(Limits.horizonSeconds) seconds, got \(quoted(text))")
         }
         return UInt64(seconds) * 1000
     }
@@ -170,7 +178,7 @@ extension API {
         }
     }
 
-    func requireCurrentFeatureLevel() async throws(Problem) {
+    func raiseClusterFeatureLevel() async throws(Problem) {
         if let rejection = await service.settings.raiseFeatureLevel() {
             throw submissionProblem(for: rejection, taskType: "")
         }

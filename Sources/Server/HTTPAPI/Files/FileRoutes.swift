@@ -16,7 +16,7 @@ enum FileRoutes {
                 summary: "Upload a file of up to \(Limits.fileBytes) bytes. It can then be downloaded from any node.",
                 parameters: [
                     .query("name", ["type": "string", "minLength": 1], "The file name to use for downloads."),
-                    .ttl(default: "a day"),
+                    .ttlQueryParameter(defaultDescription: "a day"),
                 ], acceptsRawBytes: true,
                 responses: [
                     .init(
@@ -42,26 +42,26 @@ extension API {
     /// Handles `POST /api/files`.
     func handleUploadFile(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["name", "ttl"])
-        let lifetime = try parseTTL(query, default: 86_400_000)
+        let lifetime = try parseTTLMilliseconds(from: query, default: 86_400_000)
         if let name = query["name"], !(1...Limits.keyBytes).contains(name.utf8.count) {
-            throw Problem.invalid("?name", "must be 1 to \(Limits.keyBytes) bytes long, got \(name.utf8.count)")
+            throw Problem.invalid(at: "?name", "must be 1 to \(Limits.keyBytes) bytes long, got \(name.utf8.count)")
         }
         if let coding = request.headers[.contentEncoding], coding.lowercased() != "identity" {
             throw Problem(
                 .unsupportedMediaType, "Content-Encoding \(quoted(coding)) is not supported; send the file without it")
         }
-        guard request.body.count <= Limits.fileBytes else { throw Problem.contentTooLarge(limit: Limits.fileBytes) }
+        guard request.body.count <= Limits.fileBytes else { throw Problem.contentTooLarge(maxBytes: Limits.fileBytes) }
         var file = StoredFile(request.body, name: query["name"])
         // The form content type is ignored, because curl sends it by default for any body.
         if let type = request.headers[.contentType], type != "application/x-www-form-urlencoded" {
             guard Self.isMediaType(type) else {
-                throw Problem.invalid("Content-Type", "must be a media type such as image/png, got \(quoted(type))")
+                throw Problem.invalid(at: "Content-Type", "must be a media type such as image/png, got \(quoted(type))")
             }
             file.contentType = type
         }
 
         let (id, _) = try requireValueStored(
-            await service.storeFile(file, for: lifetime, submittedBy: caller?.token.name))
+            await service.storeFile(file, retentionMilliseconds: lifetime, submittedBy: caller?.token.name))
         return jsonResponse(
             FileDocument(id: id, file, expiresAt: Timestamp(milliseconds: clock().milliseconds + Int64(lifetime))),
             status: .created, headers: [.location: "/api/files/\(id)"])
@@ -78,9 +78,9 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let unknown = Problem(.notFound, "file \(id) not found; the ID is wrong, or the file has expired", id: id)
         let gone = Problem(.resultExpired, "file \(id) is no longer stored", id: id)
-        let file = try await mapLookupErrors(forTask: id, unknown: unknown, gone: gone) {
+        let file = try await mapLookupErrors(forTask: id, ifUnknown: unknown, ifNoLongerStored: gone) {
             try await service.storedFile(id) { [client = request.client] bytes in
-                await client.reserveResponseBytes(2 * bytes)
+                await client.tryReserveResponseBytes(2 * bytes)
             }
         }
         let name = file.name.map { "; filename*=UTF-8''\($0.urlEscaped)" }

@@ -9,11 +9,13 @@ import ApusWebServer
 /// The routes that search the archive of finished tasks.
 enum ArchiveRoutes {
     static let all: [Route] = [
-        archiveRoute(at: "/api/archive", id: "listArchive"),
-        archiveRoute(at: "/api/tasks/ended", id: "listEndedTasks", replacedBy: "/api/archive"),
+        archiveRoute(at: "/api/archive", operationID: "listArchive"),
+        archiveRoute(at: "/api/tasks/ended", operationID: "listEndedTasks", replacedBy: "/api/archive"),
     ]
 
-    private static func archiveRoute(at path: String, id: String, replacedBy successor: String? = nil) -> Route {
+    private static func archiveRoute(at path: String, operationID: String, replacedBy replacementPath: String? = nil)
+        -> Route
+    {
         let filters: [Operation.Parameter] = [
             .query(
                 "text", ["type": "string", "maxLength": .integer(Int64(Limits.archiveSearchTextBytes))],
@@ -28,18 +30,19 @@ enum ArchiveRoutes {
             .query("metadata.KEY", ["type": "string"], "Only tasks whose metadata has this value for KEY."),
         ]
         let paging: [Operation.Parameter] = [
-            Operation.Parameter.pagination(of: "Tasks")[0],
+            Operation.Parameter.paginationParameters(forListOf: "Tasks")[0],
             .query(
                 "cursor", ["type": "string", "pattern": "^[0-9]{1,14}_[0-9a-f-]{36}$"],
                 "The `next_cursor` of the previous page."),
         ]
         return Route(
-            method: .get, path: path, scope: .read, patternCheck: .filter, replacedBy: successor,
+            method: .get, path: path, scope: .read, patternCheck: .filter, replacedBy: replacementPath,
             operation: Operation(
-                id: id,
+                id: operationID,
                 summary:
                     "Search the archive of finished tasks, most recently finished first. It includes tasks whose results have expired.",
-                parameters: filters + Operation.Parameter.timeRange(of: "tasks that finished") + paging,
+                parameters: filters + Operation.Parameter.timeRangeParameters(describing: "tasks that finished")
+                    + paging,
                 responses: [.init(status: 200, description: "A page of archived tasks.", schema: "EndedTasks")],
                 problems: [.invalidInput]),
             handler: { try await $0.handleListArchive($1) })
@@ -64,47 +67,47 @@ extension Operation.Parameter {
 }
 
 extension API {
-    /// Handles `GET /api/history` with any of the `historyRange` parameters.
-    func handleGetMetricsHistory(_ parameters: [String: String]) async throws -> Response {
+    /// Handles a `GET /api/history` request for a time range, as opposed to a request for per-second samples.
+    func handleGetMetricsHistory(queryParameters parameters: [String: String]) async throws -> Response {
         let query = try parseHistoryQuery(parameters)
-        try requireWithinPatterns(filter: parameters)
+        try requireTokenAllows(queryFilters: parameters)
         var report = await service.history.metricsHistory(matching: query)
         if let token = restrictedToken {
             report.annotations = report.annotations.map { mark in
                 HistoryAnnotation(
                     mark.kind, key: mark.key, text: mark.text, at: mark.at,
-                    taskTypes: mark.taskTypes.filter(token.covers(type:)))
+                    taskTypes: mark.taskTypes.filter(token.allowsAccess(toTaskType:)))
             }
         }
         let mayRead = caller.map { !$0.token.scopes.implied.isDisjoint(with: Scope.read.grantingScopes) } ?? true
-        return jsonResponse(MetricsHistoryDocument(report, for: query, showsErrors: mayRead), reserving: 64 << 10)
+        return jsonResponse(MetricsHistoryDocument(report, for: query, showsErrors: mayRead), reservingBytes: 64 << 10)
     }
 
     private func parseHistoryQuery(_ parameters: [String: String]) throws(Problem) -> HistoryQuery {
         guard parameters["seconds"] == nil else {
             throw Problem.invalid(
-                "?seconds", "cannot be combined with other parameters; use from and until for a time range")
+                at: "?seconds", "cannot be combined with other parameters; use from and until for a time range")
         }
-        let until = try parseTimestamp("until", parameters) ?? clock() + .milliseconds(1)
-        let from = try parseTimestamp("from", parameters) ?? until - .seconds(3600)
-        guard from < until else { throw Problem.invalid("?from", "must be earlier than until (\(until.rfc3339))") }
+        let until = try parseTimestampParameter(named: "until", in: parameters) ?? clock() + .milliseconds(1)
+        let from = try parseTimestampParameter(named: "from", in: parameters) ?? until - .seconds(3600)
+        guard from < until else { throw Problem.invalid(at: "?from", "must be earlier than until (\(until.rfc3339))") }
         var step: HistoryStep = until - from <= .seconds(25 * 3600) ? .minute : .quarter
         if let text = parameters["step"] {
             guard let requestedStep = Int64(text).flatMap({ HistoryStep(rawValue: $0) }) else {
-                throw Problem.invalid("?step", "must be 60, 900 or 3600 seconds, got \(quoted(text))")
+                throw Problem.invalid(at: "?step", "must be 60, 900 or 3600 seconds, got \(quoted(text))")
             }
             step = requestedStep
         }
         var query = HistoryQuery(
-            from: from, until: until, step: step, taskType: try parseNameFilter("task_type", parameters),
-            queue: try parseNameFilter("queue", parameters))
+            from: from, until: until, step: step, taskType: try parseNameFilter(named: "task_type", in: parameters),
+            queue: try parseNameFilter(named: "queue", in: parameters))
         if let text = parameters["by"] {
             query.by = HistoryQuery.Dimension(rawValue: text)
-            if query.by == nil { throw Problem.invalid("?by", "must be task_type or queue, got \(quoted(text))") }
+            if query.by == nil { throw Problem.invalid(at: "?by", "must be task_type or queue, got \(quoted(text))") }
         }
         guard query.steps <= Limits.historyQuerySteps else {
             throw Problem.invalid(
-                "?from",
+                at: "?from",
                 "would produce \(query.steps) rows, but the limit is \(Limits.historyQuerySteps); use a shorter range or a larger step"
             )
         }
@@ -117,17 +120,18 @@ extension API {
             allowing: ["text", "status", "queue", "task_type", "since", "until", "limit", "cursor"],
             orPrefix: Self.metadataPrefix)
         let range = try parseTimeRange(parameters)
-        // `parseTaskQuery` would read these parameters as submission times.
+        // Remove `since` and `until`, which are finish times here, because `parseTaskQuery` would read them as
+        // submission times.
         parameters["since"] = nil
         parameters["until"] = nil
         let (text, cursor) = (parameters.removeValue(forKey: "text"), parameters.removeValue(forKey: "cursor"))
         guard text?.utf8.count ?? 0 <= Limits.archiveSearchTextBytes else {
-            throw Problem.invalid("?text", "must be at most \(Limits.archiveSearchTextBytes) bytes")
+            throw Problem.invalid(at: "?text", "must be at most \(Limits.archiveSearchTextBytes) bytes")
         }
         let filter = try parseTaskQuery(parameters)
         guard filter.statuses.allSatisfy(\.isFinal) else {
             throw Problem.invalid(
-                "?status",
+                at: "?status",
                 "must be one or more of completed, failed, cancelled, expired; the archive contains only finished tasks"
             )
         }
@@ -137,7 +141,8 @@ extension API {
         query.labels = filter.labels.map { ArchiveEntry.Label(key: $0.key, value: $0.value) }
         if let cursor {
             guard let key = ArchiveEntry.Key(cursor) else {
-                throw Problem.invalid("?cursor", "must be the next_cursor of a previous page, got \(quoted(cursor))")
+                throw Problem.invalid(
+                    at: "?cursor", "must be the next_cursor of a previous page, got \(quoted(cursor))")
             }
             query.before = key
         }
@@ -146,12 +151,13 @@ extension API {
             query.before = min(query.before ?? end, end)
         }
         var report = await service.history.archivedTasks(matching: query)
-        // The archive is sorted by finish time, so the range ends at the first task before `since`.
+        // The page is sorted by finish time, newest first. Drop the tasks that finished before `since`, and stop paging
+        // once the cursor passes that time.
         if let since = range.since {
             report.page.tasks.removeAll { $0.key.finishedAt < since }
             if let next = report.page.next, next.finishedAt < since { report.page.next = nil }
         }
-        return jsonResponse(ArchivePageDocument(report), reserving: 32 << 10)
+        return jsonResponse(ArchivePageDocument(report), reservingBytes: 32 << 10)
     }
 }
 
@@ -162,7 +168,8 @@ extension Limits {
 
 extension Schemas {
     static let historySchemas: [String: JSONValue] = [
-        "Past": metricsHistory, "HistoryAnswer": ["anyOf": [reference("History"), reference("Past")]],
+        "Past": metricsHistory,
+        "HistoryAnswer": ["anyOf": [reference(toSchema: "History"), reference(toSchema: "Past")]],
         "EndedTasks": archivePage,
     ]
 }

@@ -52,10 +52,11 @@ extension API {
         // Unknown parameters are ignored, because clients of earlier releases may send them.
         let queue = try request.parseQuery(allowing: ["queue"], orPrefix: "")["queue"]
         if let queue, !NodeName.isValid(queue) {
-            throw .invalid("?queue", "\(nameRule), got \(quoted(queue))")
+            throw .invalid(at: "?queue", "\(nameRule), got \(quoted(queue))")
         }
         let report = await service.monitoring.scalingReport(at: clock())
-        // An estimate without the nodes that are too busy to respond would make an autoscaler remove capacity.
+        // Fail if any node did not respond. Such a node may be overloaded, and an estimate without its load would make
+        // an autoscaler remove capacity.
         guard report.missing.isEmpty else {
             let names = report.missing.map(\.rawValue).joined(separator: ", ")
             throw .unavailable(

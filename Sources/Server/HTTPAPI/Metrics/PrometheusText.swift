@@ -19,24 +19,25 @@ struct PrometheusText {
             let labels = series.labels.map { "\($0.name)=\"\(Self.escapeLabelValue($0.value))\"" }.joined(
                 separator: ",")
             switch series.value {
-            case .number(let value): writeSample(metric.name, labels, value)
-            case .histogram(let histogram): writeHistogram(metric.name, labels, histogram)
+            case .number(let value): writeSample(metricName: metric.name, labels: labels, value: value)
+            case .histogram(let histogram):
+                writeHistogram(metricName: metric.name, labels: labels, histogram: histogram)
             }
         }
     }
 
-    private mutating func writeHistogram(_ name: String, _ labels: String, _ histogram: Histogram) {
+    private mutating func writeHistogram(metricName name: String, labels: String, histogram: Histogram) {
         let start = labels.isEmpty ? "" : labels + ","
         var total: UInt64 = 0
         for (count, bound) in zip(histogram.counts, histogram.bounds.map(Self.formatNumber) + ["+Inf"]) {
             total += count
-            writeSample(name + "_bucket", "\(start)le=\"\(bound)\"", Double(total))
+            writeSample(metricName: name + "_bucket", labels: "\(start)le=\"\(bound)\"", value: Double(total))
         }
-        writeSample(name + "_sum", labels, histogram.sum)
-        writeSample(name + "_count", labels, Double(total))
+        writeSample(metricName: name + "_sum", labels: labels, value: histogram.sum)
+        writeSample(metricName: name + "_count", labels: labels, value: Double(total))
     }
 
-    private mutating func writeSample(_ name: String, _ labels: String, _ value: Double) {
+    private mutating func writeSample(metricName name: String, labels: String, value: Double) {
         append(name)
         if !labels.isEmpty { append("{", labels, "}") }
         append(" ", Self.formatNumber(value), "\n")

@@ -25,19 +25,19 @@ final class RequestMetrics: Sendable {
             uniqueKeysWithValues: routes.map { ($0.operation.id, ResponseCounts()) })
     }
 
-    fileprivate func recordRequest(_ route: Route, _ request: APIRequest, _ status: Int, duration: Duration) {
+    fileprivate func recordRequest(route: Route, request: APIRequest, statusCode status: Int, duration: Duration) {
         guard let responses = operations[route.operation.id] else { return }
         responses.byStatusClass[min(max(status / 100, 1), 5) - 1].add()
         if status < 300, route.scope != .any, route.scope != .watch { served.add() }
         if route.mayLongPoll(for: request) { return }
-        durationBuckets[Histogram.bucketIndex(of: duration.secondsValue, in: Self.bounds)].add()
+        durationBuckets[Histogram.bucketIndex(ofSeconds: duration.secondsValue, upperBounds: Self.bounds)].add()
         nanoseconds.add(Int(duration.nanoseconds))
     }
 
-    /// Counts the response as a rejection if its status is 401, 403 or 429.
+    /// Counts the response as a rejection if its status code is 401, 403 or 429.
     ///
-    /// - Returns: Whether the status is one of these rejections.
-    func countIfRejection(_ status: Int) -> Bool {
+    /// - Returns: Whether the response was counted.
+    func countIfAuthOrRateLimitRejection(statusCode status: Int) -> Bool {
         let rejection = rejectionCounters.first { $0.status == status }
         rejection?.count.add()
         return rejection != nil
@@ -76,16 +76,19 @@ extension Route {
     }
 
     /// Calls the route's handler, and records the response status and latency in the request metrics.
-    func invokeHandler(_ api: API, _ request: APIRequest) async throws -> Response {
+    func invokeHandlerRecordingMetrics(api: API, request: APIRequest) async throws -> Response {
         let clock = ContinuousClock()
         let start = clock.now
         do {
-            let response = try await isJSONRead ? api.handleCacheableRead(request, by: self) : handler(api, request)
-            api.requestMetrics.recordRequest(self, request, response.status.code, duration: clock.now - start)
+            let response =
+                try await isJSONRead ? api.respondUsingCache(to: request, route: self) : handler(api, request)
+            api.requestMetrics.recordRequest(
+                route: self, request: request, statusCode: response.status.code, duration: clock.now - start)
             return response
         } catch {
             let status = (error as? Problem)?.response.status.code ?? 500
-            api.requestMetrics.recordRequest(self, request, status, duration: clock.now - start)
+            api.requestMetrics.recordRequest(
+                route: self, request: request, statusCode: status, duration: clock.now - start)
             throw error
         }
     }

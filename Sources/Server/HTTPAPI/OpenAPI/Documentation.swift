@@ -53,13 +53,14 @@ enum Documentation {
         String(title.lowercased().map { $0.isLetter ? $0 : "-" })
     }
 
-    private static func renderSection(_ title: String, summary: String, _ content: String) -> String {
+    private static func renderSection(title: String, summary: String, contentHTML content: String) -> String {
         "<section>\n<h2 id=\"\(anchorID(for: title))\">\(title)</h2>\n<p>\(HTML.renderDescription(summary))</p>\n\(content)</section>"
     }
 
     private static func renderRouteSection(_ section: Route.Section) -> String {
         let routes = Route.all.filter { $0.section == section && $0.replacedBy == nil }
-        return self.renderSection(section.rawValue, summary: section.summary, routes.map(renderRoute).joined())
+        return self.renderSection(
+            title: section.rawValue, summary: section.summary, contentHTML: routes.map(renderRoute).joined())
     }
 
     private static var schemas: String {
@@ -67,7 +68,8 @@ enum Documentation {
             "<details class=\"entry\">\n<summary><code>\(name)</code></summary>\n"
                 + "<div id=\"schema-\(name)\">\(SchemaHTML.fieldTable(of: schema))</div>\n</details>\n"
         }
-        return renderSection("Schemas", summary: "The fields of request and response bodies.", entries.joined())
+        return renderSection(
+            title: "Schemas", summary: "The fields of request and response bodies.", contentHTML: entries.joined())
     }
 
     private static var errors: String {
@@ -76,9 +78,9 @@ enum Documentation {
                 + "<td>\(kind.status.code)</td><td>\(HTML.escaped(kind.title))</td></tr>\n"
         }
         return renderSection(
-            "Errors",
+            title: "Errors",
             summary: "The `type` of an error response links to one of these rows, and its `detail` explains the cause.",
-            "<table>\n\(rows.joined())</table>\n")
+            contentHTML: "<table>\n\(rows.joined())</table>\n")
     }
 
     private static func renderRoute(_ route: Route) -> String {
@@ -86,13 +88,14 @@ enum Documentation {
         var html = "<details class=\"entry\">\n<summary><b>\(route.method.rawValue)</b> "
         html +=
             "<code>\(HTML.escaped(route.path))</code> <span>\(HTML.renderDescription(operation.summary))</span></summary>\n"
-        // The ID is inside the element, because browsers open a `details` that contains the target of a link.
+        // The anchor ID is on a child of `<details>`, because browsers expand a `<details>` element only if the link
+        // target is inside it.
         html += "<pre id=\"operation-\(operation.id)\">\(HTML.escaped(curlCommand(for: route)))</pre>\n"
         html += "<p>\(usageNotes(for: route).joined(separator: " "))</p>\n"
         if !route.parameters.isEmpty {
             html += "<h3>Parameters</h3>\n"
-            html += HTML.table(
-                route.parameters.map {
+            html += HTML.renderTable(
+                rows: route.parameters.map {
                     [
                         "<code>\($0.name)</code> <small>\($0.location)</small>",
                         SchemaHTML.typeDescription(of: $0.schema),
@@ -113,7 +116,7 @@ enum Documentation {
         let failures = operation.problems.sorted { $0.status.code < $1.status.code }.map {
             ["\($0.status.code)", "<a href=\"#\($0.rawValue)\">\($0.rawValue)</a>", HTML.escaped($0.title)]
         }
-        return html + "<h3>Responses</h3>\n" + HTML.table(successes + failures) + "</details>\n"
+        return html + "<h3>Responses</h3>\n" + HTML.renderTable(rows: successes + failures) + "</details>\n"
     }
 
     private static func usageNotes(for route: Route) -> [String] {

@@ -47,20 +47,21 @@ enum OpenAPI {
             "operationId": .string(operation.id + (isAlias ? "Alias" : "")),
             "summary": .string(isAlias ? "Alias of \(route.path)." : operation.summary),
             "tags": [.string(route.section.rawValue)],
-            "responses": .object(responses(of: route)),
+            "responses": .object(responsesByStatusCode(of: route)),
         ]
         if let successor = route.replacedBy {
             members["deprecated"] = true
             members["description"] = .string("Deprecated. Use \(route.method.rawValue) \(successor) instead.")
         }
         if route.scope != .none {
-            // Any one of these requirements is sufficient. The empty requirement covers nodes that need no token.
+            // A request needs to satisfy only one of the listed security requirements. The empty requirement covers
+            // nodes that need no token.
             let scopes: [JSONValue] = route.scope.grantingScopes.names.map { ["token": [.string($0)]] }
             members["security"] = .array(scopes + [.object([:])])
         }
         if !route.parameters.isEmpty { members["parameters"] = .array(route.parameters.map(parameterObject)) }
         if let body = operation.body {
-            var content: [String: JSONValue] = ["application/json": ["schema": Schemas.reference(body)]]
+            var content: [String: JSONValue] = ["application/json": ["schema": Schemas.reference(toSchema: body)]]
             if operation.acceptsNDJSON {
                 content["application/x-ndjson"] = [
                     "schema": ["type": "string", "description": "One JSON object per line."]
@@ -74,7 +75,7 @@ enum OpenAPI {
         return .object(members)
     }
 
-    private static func parameterObject(_ parameter: Operation.Parameter) -> JSONValue {
+    private static func parameterObject(for parameter: Operation.Parameter) -> JSONValue {
         var members: [String: JSONValue] = [
             "name": .string(parameter.name), "in": .string(parameter.location), "schema": parameter.schema,
             "description": .string(parameter.description), "required": .bool(parameter.location == "path"),
@@ -84,7 +85,7 @@ enum OpenAPI {
         return .object(members)
     }
 
-    private static func responses(of route: Route) -> [String: JSONValue] {
+    private static func responsesByStatusCode(of route: Route) -> [String: JSONValue] {
         let operation = route.operation
         let rejections: [Problem.Kind] = route.scope == .none ? [] : [.unauthorized, .forbidden, .tooManyRequests]
         var responses: [String: JSONValue] = [:]
@@ -99,16 +100,16 @@ enum OpenAPI {
             responses[String(declared.status)] = .object(response)
         }
         for kind in operation.problems + rejections {
-            responses[String(kind.status.code)] = problemResponse(kind.title)
+            responses[String(kind.status.code)] = errorResponseObject(description: kind.title)
         }
-        responses["default"] = problemResponse("Any other error.")
+        responses["default"] = errorResponseObject(description: "Any other error.")
         return responses
     }
 
-    private static func problemResponse(_ description: String) -> JSONValue {
+    private static func errorResponseObject(description: String) -> JSONValue {
         [
             "description": .string(description),
-            "content": .object([Problem.contentType: ["schema": Schemas.reference("Problem")]]),
+            "content": .object([Problem.contentType: ["schema": Schemas.reference(toSchema: "Problem")]]),
         ]
     }
 }
@@ -116,5 +117,7 @@ enum OpenAPI {
 extension API {
     private static let openAPIBytes = JSONWriter.encodedBytes(of: OpenAPI.document, reserving: 64 << 10)
 
-    func handleGetOpenAPI() -> Response { jsonResponse(RawJSON(Self.openAPIBytes), reserving: Self.openAPIBytes.count) }
+    func handleGetOpenAPI() -> Response {
+        jsonResponse(RawJSON(Self.openAPIBytes), reservingBytes: Self.openAPIBytes.count)
+    }
 }

@@ -61,12 +61,13 @@ extension Operation.Parameter {
         description: "`wait=SECONDS` (RFC 7240) waits up to 60 seconds for the task to "
             + "finish. The Preference-Applied response header has the value used.")
 
-    /// Returns the pagination parameters for a list of `items`.
-    static func pagination(of items: String) -> [Self] {
+    /// Returns the `limit` and `cursor` query parameters of a paginated list. `itemsName` names the listed items, such
+    /// as "Tasks".
+    static func paginationParameters(forListOf itemsName: String) -> [Self] {
         [
             .query(
                 "limit", ["type": "integer", "minimum": 1, "maximum": 1000, "default": 50],
-                "Maximum number of \(items.lowercased()) per page."),
+                "Maximum number of \(itemsName.lowercased()) per page."),
             .query("cursor", ["type": "string", "format": "uuid"], "The `next_cursor` of the previous page."),
         ]
     }

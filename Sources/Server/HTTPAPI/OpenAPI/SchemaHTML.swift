@@ -5,20 +5,22 @@ import ApusPrimitives
 enum SchemaHTML {
     /// Returns an HTML table of the schema's fields, or the schema's type if it has no fields.
     static func fieldTable(of schema: JSONValue) -> String {
-        let rows = rows(of: schema, prefix: "")
-        return rows.isEmpty ? "<p>\(typeDescription(of: schema))</p>\n" : HTML.table(rows)
+        let rows = fieldTableRows(of: schema, fieldNamePrefix: "")
+        return rows.isEmpty ? "<p>\(typeDescription(of: schema))</p>\n" : HTML.renderTable(rows: rows)
     }
 
-    /// Returns one table row per field. The fields of an inline object follow that object, with dotted names. Named
-    /// schemas become links, so the recursion ends.
-    private static func rows(of schema: JSONValue, prefix: String) -> [[String]] {
-        if let items = schema["items"], !prefix.isEmpty { return rows(of: items, prefix: prefix.dropLast() + "[].") }
+    /// Returns one table row per field of the schema. The fields of a nested object get their own rows, with dotted
+    /// names. References to named schemas are rendered as links and not expanded, so the recursion always ends.
+    private static func fieldTableRows(of schema: JSONValue, fieldNamePrefix: String) -> [[String]] {
+        if let items = schema["items"], !fieldNamePrefix.isEmpty {
+            return fieldTableRows(of: items, fieldNamePrefix: fieldNamePrefix.dropLast() + "[].")
+        }
         guard case .object(let properties) = schema["properties"] else {
             guard case .array(let choices) = schema["anyOf"] ?? schema["oneOf"] else { return [] }
-            return choices.flatMap { rows(of: $0, prefix: prefix) }
+            return choices.flatMap { fieldTableRows(of: $0, fieldNamePrefix: fieldNamePrefix) }
         }
         let required: Set<JSONValue> = if case .array(let names) = schema["required"] { Set(names) } else { [] }
-        let parent = prefix.isEmpty ? "" : "<small>\(HTML.escaped(prefix))</small><wbr>"
+        let parent = fieldNamePrefix.isEmpty ? "" : "<small>\(HTML.escaped(fieldNamePrefix))</small><wbr>"
         return properties.sorted { $0.key < $1.key }.flatMap { name, property -> [[String]] in
             let description =
                 if case .string(let text) = property["description"] { HTML.renderDescription(text) } else { "" }
@@ -26,14 +28,14 @@ enum SchemaHTML {
             let row = [
                 "\(parent)<code>\(HTML.escaped(name))</code>\(mark)", typeDescription(of: property), description,
             ]
-            return [row] + rows(of: property, prefix: "\(prefix)\(name).")
+            return [row] + fieldTableRows(of: property, fieldNamePrefix: "\(fieldNamePrefix)\(name).")
         }
     }
 
     /// Describes the schema's type in HTML, for example as `integer, 1 to 10`.
     static func typeDescription(of schema: JSONValue) -> String {
         if case .string(let reference) = schema["$ref"] {
-            return link(String(reference.split(separator: "/").last ?? ""))
+            return link(toSchemaNamed: String(reference.split(separator: "/").last ?? ""))
         }
         for key in ["anyOf", "oneOf"] {
             if schema["type"] == nil, case .array(let choices) = schema[key] {
@@ -51,7 +53,7 @@ enum SchemaHTML {
         return name + (schema["default"].map { ", default \(renderValue($0))" } ?? "")
     }
 
-    static func link(_ schema: String) -> String { "<a href=\"#schema-\(schema)\">\(schema)</a>" }
+    static func link(toSchemaNamed schema: String) -> String { "<a href=\"#schema-\(schema)\">\(schema)</a>" }
 
     private static func renderValue(_ value: JSONValue) -> String {
         switch value {
@@ -64,7 +66,7 @@ enum SchemaHTML {
 
 enum HTML {
     /// Renders an HTML table. The cells must already be escaped HTML.
-    static func table(_ rows: [[String]]) -> String {
+    static func renderTable(rows: [[String]]) -> String {
         "<table>\n" + rows.map { "<tr><td>\($0.joined(separator: "</td><td>"))</td></tr>\n" }.joined() + "</table>\n"
     }
 

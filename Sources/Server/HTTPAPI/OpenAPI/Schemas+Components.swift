@@ -16,7 +16,7 @@ extension Schemas {
 
     // MARK: Request fields
 
-    static func secondsSchema(description: String, upTo limit: Int) -> JSONValue {
+    static func secondsSchema(description: String, maxSeconds limit: Int) -> JSONValue {
         [
             "type": ["number", "null"], "minimum": 0, "maximum": .integer(Int64(limit)),
             "description": .string(description),
@@ -28,9 +28,9 @@ extension Schemas {
         "pattern": "^[^\\u0000]",
     ]
 
-    /// Returns the schema of a nullable string of up to `limit` bytes. `maxLength` counts characters, so it is only an
-    /// upper bound.
-    static func boundedString(_ description: String, upTo limit: Int) -> JSONValue {
+    /// Returns the schema of a nullable string of up to `maxBytes` bytes. JSON Schema's `maxLength` counts characters,
+    /// so the schema accepts some strings that the server rejects.
+    static func boundedStringSchema(description: String, maxBytes limit: Int) -> JSONValue {
         [
             "type": ["string", "null"], "minLength": 1, "maxLength": .integer(Int64(limit)),
             "description": .string("\(description) At most \(limit) bytes."),

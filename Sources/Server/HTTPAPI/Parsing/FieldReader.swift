@@ -15,16 +15,18 @@ struct FieldReader {
         self.limit = limit
     }
 
-    mutating func reportError(_ pointer: String, _ detail: @autoclosure () -> String) {
+    mutating func reportError(at jsonPointer: String, _ detail: @autoclosure () -> String) {
         guard errors.count < limit else { return }
-        errors.append(ProblemDocument.Item(pointer: pointer, detail: detail()))
+        errors.append(ProblemDocument.Item(pointer: jsonPointer, detail: detail()))
     }
 
     /// Reports an unknown field and suggests the closest known name. The costly search for that name is skipped once
     /// the error limit is reached.
-    mutating func reportUnknownField(_ key: String, _ pointer: String, among names: @autoclosure () -> [String]) {
+    mutating func reportUnknownField(
+        _ key: String, at jsonPointer: String, knownNames names: @autoclosure () -> [String]
+    ) {
         reportError(
-            pointer,
+            at: jsonPointer,
             "is not a known field"
                 + (nearestName(to: key, among: names()).map { "; did you mean \"\($0)\"?" } ?? ""))
     }
@@ -48,89 +50,96 @@ struct FieldReader {
     ///
     /// - Returns: Nil at the end of the object.
     mutating func nextMember(_ members: inout Members) throws(JSONError) -> (name: String, pointer: String)? {
-        while let name = try parser.nextKey(isFirst: &members.isFirst) {
-            let pointer = members.pointer + ApusHTTPAPI.pointerSegment(for: name)
+        while let name = try parser.readNextKey(isFirst: &members.isFirst) {
+            let jsonPointer = members.pointer + ApusHTTPAPI.jsonPointerSegment(for: name)
             if members.seen.contains(name) {
                 try parser.skipValue()
-                reportError(pointer, "must not appear more than once")
+                reportError(at: jsonPointer, "must not appear more than once")
             } else if members.names.contains(name) {
                 members.seen.append(name)
-                return (name, pointer)
+                return (name, jsonPointer)
             } else {
                 try parser.skipValue()
-                reportUnknownField(name, pointer, among: members.names)
+                reportUnknownField(name, at: jsonPointer, knownNames: members.names)
             }
         }
         return nil
     }
 
-    /// Returns whether the next value is of `kind`. Any other value is skipped and reported, except that null is not
-    /// reported if `orNull` is true.
-    mutating func expectValue(
-        of kind: JSONPullParser.Kind, _ pointer: String, _ expected: @autoclosure () -> String? = nil,
-        orNull: Bool = true
+    /// Returns whether the next JSON value is of `kind`, without consuming a matching value. Any other value is skipped
+    /// and reported as an error. If `allowsNull` is true, null is skipped without an error.
+    mutating func validateNextValueKind(
+        _ kind: JSONPullParser.Kind, at jsonPointer: String,
+        describedAs expectedValue: @autoclosure () -> String? = nil,
+        allowsNull: Bool = true
     ) throws(JSONError) -> Bool {
         let found = try parser.peekValueKind()
         guard found != kind else { return true }
         try parser.skipValue()
-        if found != .null || !orNull { reportError(pointer, "must be \(expected() ?? kind.name), got \(found.name)") }
+        if found != .null || !allowsNull {
+            reportError(at: jsonPointer, "must be \(expectedValue() ?? kind.name), got \(found.name)")
+        }
         return false
     }
 
-    mutating func readString(_ pointer: String, _ expected: String? = nil, orNull: Bool = true) throws(JSONError)
+    mutating func readString(at jsonPointer: String, describedAs expectedValue: String? = nil, allowsNull: Bool = true)
+        throws(JSONError)
         -> String?
     {
-        guard try expectValue(of: .string, pointer, expected, orNull: orNull) else { return nil }
+        guard try validateNextValueKind(.string, at: jsonPointer, describedAs: expectedValue, allowsNull: allowsNull)
+        else { return nil }
         return try parser.readString()
     }
 
-    /// Reads a string that must be one of `words`.
-    mutating func readKeyword(_ pointer: String, of words: [String]) throws(JSONError) -> String? {
-        let list = words.map { "\"\($0)\"" }.joined(separator: ", ")
-        guard let text = try readString(pointer, "one of \(list)") else { return nil }
-        guard words.contains(text) else {
-            reportError(pointer, "must be one of \(list), got \(quoted(text))")
+    /// Reads a string that must be one of `allowedValues`. Returns nil for null, or after reporting an invalid value.
+    mutating func readKeyword(at jsonPointer: String, allowedValues: [String]) throws(JSONError) -> String? {
+        let list = allowedValues.map { "\"\($0)\"" }.joined(separator: ", ")
+        guard let text = try readString(at: jsonPointer, describedAs: "one of \(list)") else { return nil }
+        guard allowedValues.contains(text) else {
+            reportError(at: jsonPointer, "must be one of \(list), got \(quoted(text))")
             return nil
         }
         return text
     }
 
-    /// Reads a string, and returns the enum case that has this name.
-    mutating func readEnumCase<Case: CaseIterable>(_ pointer: String, _ name: (Case) -> String) throws(JSONError)
+    /// Reads a string, and returns the enum case that has this name. Returns nil for null, or after reporting an
+    /// invalid value.
+    mutating func readEnumCase<Case: CaseIterable>(at jsonPointer: String, nameOfCase name: (Case) -> String)
+        throws(JSONError)
         -> Case?
     {
-        let word = try readKeyword(pointer, of: Case.allCases.map(name))
+        let word = try readKeyword(at: jsonPointer, allowedValues: Case.allCases.map(name))
         return Case.allCases.first { name($0) == word }
     }
 
-    /// Reads a string of 1 to `limit` bytes.
-    mutating func readBoundedString(_ pointer: String, upTo limit: Int) throws(JSONError) -> String? {
-        guard let text = try readString(pointer) else { return nil }
+    /// Reads a string of 1 to `maxBytes` bytes. Returns nil for null, or after reporting an invalid value.
+    mutating func readBoundedString(at jsonPointer: String, maxBytes limit: Int) throws(JSONError) -> String? {
+        guard let text = try readString(at: jsonPointer) else { return nil }
         guard (1...limit).contains(text.utf8.count) else {
-            reportError(pointer, "must be 1 to \(limit) bytes long, got \(text.utf8.count)")
+            reportError(at: jsonPointer, "must be 1 to \(limit) bytes long, got \(text.utf8.count)")
             return nil
         }
         return text
     }
 
-    mutating func readInteger(_ pointer: String, in range: ClosedRange<Int>) throws(JSONError) -> Int? {
-        let expected = { "an integer from \(range.lowerBound) to \(range.upperBound)" }
-        guard try expectValue(of: .number, pointer, expected()) else { return nil }
+    mutating func readInteger(at jsonPointer: String, in range: ClosedRange<Int>) throws(JSONError) -> Int? {
+        let expectedValue = { "an integer from \(range.lowerBound) to \(range.upperBound)" }
+        guard try validateNextValueKind(.number, at: jsonPointer, describedAs: expectedValue()) else { return nil }
         let value = try parser.readNumber()
         guard let integer = Int(exactly: value), range.contains(integer) else {
-            reportError(pointer, "must be \(expected()), got \(formatNumber(value))")
+            reportError(at: jsonPointer, "must be \(expectedValue()), got \(formatNumber(value))")
             return nil
         }
         return integer
     }
 
-    /// Reads a number in `range`.
-    mutating func readNumber(_ pointer: String, in range: ClosedRange<Double>) throws(JSONError) -> Double? {
-        guard try expectValue(of: .number, pointer) else { return nil }
+    /// Reads a number in `range`. Returns nil for null, or after reporting an invalid value.
+    mutating func readNumber(at jsonPointer: String, in range: ClosedRange<Double>) throws(JSONError) -> Double? {
+        guard try validateNextValueKind(.number, at: jsonPointer) else { return nil }
         let value = try parser.readNumber()
         guard range.contains(value) else {
             reportError(
-                pointer,
+                at: jsonPointer,
                 "must be a number from \(formatNumber(range.lowerBound)) to \(formatNumber(range.upperBound)), got \(formatNumber(value))"
             )
             return nil
@@ -138,56 +147,63 @@ struct FieldReader {
         return value
     }
 
-    /// Reads a number of seconds, and returns it rounded to whole milliseconds.
+    /// Reads a number of seconds, and returns it rounded to whole milliseconds. Returns nil for null, or after
+    /// reporting an invalid value.
     ///
     /// - Parameter allowsZero: If false, the duration must be at least one millisecond.
-    mutating func readDuration(_ pointer: String, upTo limit: Int, allowsZero: Bool = true) throws(JSONError) -> UInt64?
+    mutating func readSecondsAsMilliseconds(at jsonPointer: String, maxSeconds limit: Int, allowsZero: Bool = true)
+        throws(JSONError) -> UInt64?
     {
-        guard try expectValue(of: .number, pointer, "a number of seconds") else { return nil }
+        guard try validateNextValueKind(.number, at: jsonPointer, describedAs: "a number of seconds") else {
+            return nil
+        }
         let value = try parser.readNumber()
         // The range is checked before the conversion, because the number may be too large for any integer type.
         guard value >= (allowsZero ? 0 : 0.001), value <= Double(limit) else {
             reportError(
-                pointer, "must be from \(allowsZero ? "0" : "0.001") to \(limit) seconds, got \(formatNumber(value))")
+                at: jsonPointer,
+                "must be from \(allowsZero ? "0" : "0.001") to \(limit) seconds, got \(formatNumber(value))")
             return nil
         }
-        return UInt64((value * 1000).rounded())  // Holds: the range was checked above.
+        return UInt64((value * 1000).rounded())  // Holds: `value` is in range, so it fits into `UInt64`.
     }
 
-    /// Reads an idempotency key or an ordering key.
-    mutating func readTaskKey(_ pointer: String) throws(JSONError) -> String? {
-        guard let key = try readBoundedString(pointer, upTo: Limits.keyBytes) else { return nil }
+    /// Reads an idempotency key or an ordering key. Returns nil for null, or after reporting an invalid value.
+    mutating func readIdempotencyOrOrderingKey(at jsonPointer: String) throws(JSONError) -> String? {
+        guard let key = try readBoundedString(at: jsonPointer, maxBytes: Limits.keyBytes) else { return nil }
         guard !TaskSpec.isReserved(key: key) else {
-            reportError(pointer, "must not start with U+0000, which is reserved for internal keys")
+            reportError(at: jsonPointer, "must not start with U+0000, which is reserved for internal keys")
             return nil
         }
         return key
     }
 
-    /// Reads a valid HTTP or HTTPS URL, and returns it as the client sent it.
-    mutating func readURL(_ pointer: String) throws(JSONError) -> String? {
-        guard let text = try readString(pointer, "a URL such as \"https://example.com/done\"") else { return nil }
+    /// Reads an HTTP or HTTPS URL, and returns it as the client sent it. Returns nil for null, or after reporting an
+    /// invalid value.
+    mutating func readURL(at jsonPointer: String) throws(JSONError) -> String? {
+        guard let text = try readString(at: jsonPointer, describedAs: "a URL such as \"https://example.com/done\"")
+        else { return nil }
         do throws(WebAddress.Invalid) {
             _ = try WebAddress(text)
             return text
         } catch {
-            reportError(pointer, "\(error), got \(quoted(text))")
+            reportError(at: jsonPointer, "\(error), got \(quoted(text))")
             return nil
         }
     }
 
-    mutating func readTimestamp(_ pointer: String) throws(JSONError) -> Timestamp? {
-        let expected = "an RFC 3339 timestamp such as \"2030-01-31T23:59:59Z\""
-        guard let text = try readString(pointer, expected) else { return nil }
+    mutating func readTimestamp(at jsonPointer: String) throws(JSONError) -> Timestamp? {
+        let expectedValue = "an RFC 3339 timestamp such as \"2030-01-31T23:59:59Z\""
+        guard let text = try readString(at: jsonPointer, describedAs: expectedValue) else { return nil }
         guard let timestamp = Timestamp(rfc3339: text) else {
-            reportError(pointer, "must be \(expected), got \(quoted(text))")
+            reportError(at: jsonPointer, "must be \(expectedValue), got \(quoted(text))")
             return nil
         }
         return timestamp
     }
 }
 
-/// The field error for an invalid name of a queue, schedule, subscription, app, token, worker or node.
+/// The validation message for an invalid name of a queue, schedule, subscription, app, token, worker or node.
 let nameRule =
     "must be 1 to 63 lowercase letters, digits, dots, underscores or hyphens, starting with a letter or digit"
 
@@ -198,7 +214,7 @@ private func formatNumber(_ value: Double) -> String {
 }
 
 /// Returns the JSON pointer segment (RFC 6901) for a key, truncated to `APILimits.quotedBytes`.
-func pointerSegment(for key: String) -> String {
+func jsonPointerSegment(for key: String) -> String {
     // This fast path runs for every field of every submitted task, and few keys need escaping.
     let isPlain = key.utf8.allSatisfy { $0 != UInt8(ascii: "~") && $0 != UInt8(ascii: "/") }
     if isPlain, key.utf8.count <= APILimits.quotedBytes { return "/" + key }

@@ -10,7 +10,7 @@ enum Fingerprint {
         var text: [UInt8] = []
         for field in TaskField.allCases where field != .idempotencyKey {
             guard let range = values.first(where: { $0.field == field })?.range else { continue }
-            let value = bytes[trimmedRange(range, in: bytes)]
+            let value = bytes[trimmingWhitespaceAndColons(from: range, in: bytes)]
             if value.elementsEqual("null".utf8) { continue }
             text += "\(field.names[0]):\(value.count):".utf8
             text += value
@@ -27,7 +27,7 @@ enum Fingerprint {
         return BodyDigest(high: words[0], low: words[1])
     }
 
-    private static func trimmedRange(_ range: Range<Int>, in bytes: [UInt8]) -> Range<Int> {
+    private static func trimmingWhitespaceAndColons(from range: Range<Int>, in bytes: [UInt8]) -> Range<Int> {
         let isSpace = { (byte: UInt8) in byte == 0x20 || (0x09...0x0D).contains(byte) || byte == UInt8(ascii: ":") }
         var range = range
         while let first = range.first, isSpace(bytes[first]) { range = range.dropFirst() }

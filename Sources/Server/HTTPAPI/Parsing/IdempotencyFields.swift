@@ -1,10 +1,10 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// A request's idempotency key and window. The key can be in the header, in the body, or in both if the values are
-/// equal.
+/// A request's idempotency key, and the period for which the key prevents duplicates. The key can be in the header, in
+/// the body, or in both if the values are equal.
 struct IdempotencyFields {
-    /// The value of the `Idempotency-Key` header.
+    /// The value of the `Idempotency-Key` header. Nil if the request has no such header.
     let header: String?
     private var key: String?
     private var window: UInt64?
@@ -12,13 +12,14 @@ struct IdempotencyFields {
     init(header: String?) { self.header = header }
 
     /// Reads the `idempotency_key` field of the body.
-    mutating func readKey(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) {
-        key = try reader.readTaskKey(pointer) ?? key
+    mutating func readKey(at jsonPointer: String, from reader: inout FieldReader) throws(JSONError) {
+        key = try reader.readIdempotencyOrOrderingKey(at: jsonPointer) ?? key
     }
 
     /// Reads the `idempotency_window` field of the body.
-    mutating func readWindow(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) {
-        window = try reader.readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false)
+    mutating func readWindow(at jsonPointer: String, from reader: inout FieldReader) throws(JSONError) {
+        window = try reader.readSecondsAsMilliseconds(
+            at: jsonPointer, maxSeconds: Limits.horizonSeconds, allowsZero: false)
     }
 
     var hasKey: Bool { key ?? header != nil }
@@ -36,10 +37,11 @@ struct IdempotencyFields {
         return nil
     }
 
-    /// Returns the idempotency settings, or nil if the request has no key. The window defaults to one day.
-    func idempotency(of body: @autoclosure () -> BodyDigest) -> TaskSpec.Idempotency? {
+    /// Returns the request's idempotency settings, or nil if the request has no idempotency key. By default, the key
+    /// prevents duplicates for one day.
+    func idempotencySettings(bodyDigest: @autoclosure () -> BodyDigest) -> TaskSpec.Idempotency? {
         (key ?? header).map {
-            TaskSpec.Idempotency(key: $0, body: body(), window: window ?? Limits.keyWindow)
+            TaskSpec.Idempotency(key: $0, body: bodyDigest(), window: window ?? Limits.keyWindow)
         }
     }
 }

@@ -29,36 +29,39 @@ struct StructuredField {
 
     /// Parses a header as a dictionary, or returns nil if the header is absent. If a key appears twice, the last value
     /// wins.
-    static func parseDictionary(_ name: HTTPField.Name, of headers: HTTPFields) throws(Problem) -> [String: Value]? {
+    static func parseDictionary(header name: HTTPField.Name, in headers: HTTPFields) throws(Problem) -> [String: Value]?
+    {
         guard var field = StructuredField(name, of: headers) else { return nil }
-        var members: [String: Value] = [:]  // Bound: the size of the header.
-        try field.forEachMember { (field) throws(Problem) in
+        var members: [String: Value] = [:]  // Bound: limited by the maximum header size.
+        try field.forEachCommaSeparatedMember { (field) throws(Problem) in
             let key = try field.parseKey()
-            members[key] = try field.consumeIfNext("=") ? field.parseItemOrInnerList() : .flag(true)
+            members[key] = try field.consumeIfNext("=") ? field.parseScalarOrInnerList() : .flag(true)
             try field.skipParameters()
         }
         return members
     }
 
-    static func parseList(_ name: HTTPField.Name, of headers: HTTPFields) throws(Problem) -> [Value]? {
+    static func parseList(header name: HTTPField.Name, in headers: HTTPFields) throws(Problem) -> [Value]? {
         guard var field = StructuredField(name, of: headers) else { return nil }
         var values: [Value] = []
-        try field.forEachMember { (field) throws(Problem) in
-            values.append(try field.parseItemOrInnerList())
+        try field.forEachCommaSeparatedMember { (field) throws(Problem) in
+            values.append(try field.parseScalarOrInnerList())
             try field.skipParameters()
         }
         return values
     }
 
-    private mutating func forEachMember(_ read: (inout StructuredField) throws(Problem) -> Void) throws(Problem) {
-        skip(" ")
+    private mutating func forEachCommaSeparatedMember(_ parseMember: (inout StructuredField) throws(Problem) -> Void)
+        throws(Problem)
+    {
+        skipCharacters(in: " ")
         guard next != nil else { return }
         while true {
-            try read(&self)
-            skip(" \t")
+            try parseMember(&self)
+            skipCharacters(in: " \t")
             if next == nil { return }
             guard consumeIfNext(",") else { throw syntaxError(expecting: "a comma") }
-            skip(" \t")
+            skipCharacters(in: " \t")
             if next == nil { throw syntaxError(expecting: "a value after the last comma") }
         }
     }
@@ -73,20 +76,20 @@ struct StructuredField {
         return true
     }
 
-    private mutating func skip(_ characters: String) {
+    private mutating func skipCharacters(in characters: String) {
         while let next, characters.utf8.contains(next) { position += 1 }
     }
 
-    private mutating func scanCharacters(while isPart: (UInt8) -> Bool) -> String {
+    private mutating func scanCharacters(while isIncluded: (UInt8) -> Bool) -> String {
         let start = position
-        while let next, isPart(next) { position += 1 }
+        while let next, isIncluded(next) { position += 1 }
         return String(decoding: bytes[start..<position], as: UTF8.self)
     }
 
     private func syntaxError(expecting expected: String) -> Problem {
         let rest = String(decoding: bytes[position...], as: UTF8.self)
         return .malformedHeader(
-            name, "expected \(expected), got \(rest.isEmpty ? "the end of the header" : quoted(rest))")
+            name, detail: "expected \(expected), got \(rest.isEmpty ? "the end of the header" : quoted(rest))")
     }
 
     private static func isLetter(_ byte: UInt8) -> Bool { (0x41...0x5A).contains(byte) || isLowercase(byte) }
@@ -104,19 +107,19 @@ struct StructuredField {
 
     private mutating func skipParameters() throws(Problem) {
         while consumeIfNext(";") {
-            skip(" ")
+            skipCharacters(in: " ")
             _ = try parseKey()
-            if consumeIfNext("=") { _ = try parseItem() }
+            if consumeIfNext("=") { _ = try parseScalarValue() }
         }
     }
 
-    private mutating func parseItemOrInnerList() throws(Problem) -> Value {
-        guard consumeIfNext("(") else { return try parseItem() }
+    private mutating func parseScalarOrInnerList() throws(Problem) -> Value {
+        guard consumeIfNext("(") else { return try parseScalarValue() }
         var values: [Value] = []
         while true {
-            skip(" ")
+            skipCharacters(in: " ")
             if consumeIfNext(")") { return .list(values) }
-            values.append(try parseItem())
+            values.append(try parseScalarValue())
             try skipParameters()
             guard next == UInt8(ascii: " ") || next == UInt8(ascii: ")") else {
                 throw syntaxError(expecting: "a space or )")
@@ -124,11 +127,11 @@ struct StructuredField {
         }
     }
 
-    private mutating func parseItem() throws(Problem) -> Value {
+    private mutating func parseScalarValue() throws(Problem) -> Value {
         guard let next else { throw syntaxError(expecting: "a value") }
         switch next {
         case UInt8(ascii: "\""): return .text(try parseString())
-        case UInt8(ascii: "%"): return .text(try parseDisplayString())
+        case UInt8(ascii: "%"): return .text(try parsePercentEncodedString())
         case UInt8(ascii: "?"):
             position += 1
             if consumeIfNext("1") { return .flag(true) }
@@ -172,7 +175,8 @@ struct StructuredField {
             guard next == UInt8(ascii: "\\") else {
                 guard (0x20..<0x7F).contains(next) else {
                     throw .malformedHeader(
-                        name, "a quoted string must be ASCII; percent-encode other characters, as in %\"f%c3%bcr\"")
+                        name,
+                        detail: "a quoted string must be ASCII; percent-encode other characters, as in %\"f%c3%bcr\"")
                 }
                 text.append(next)
                 continue
@@ -192,7 +196,7 @@ struct StructuredField {
 
     /// Parses a display string such as `%"f%c3%bcr"`, which is UTF-8 with all bytes outside printable ASCII
     /// percent-encoded.
-    private mutating func parseDisplayString() throws(Problem) -> String {
+    private mutating func parsePercentEncodedString() throws(Problem) -> String {
         let start = position
         position += 1
         guard consumeIfNext("\"") else { throw syntaxError(expecting: "a quotation mark after %") }
@@ -211,7 +215,7 @@ struct StructuredField {
 }
 
 extension Problem {
-    static func malformedHeader(_ name: HTTPField.Name, _ detail: String) -> Problem {
+    static func malformedHeader(_ name: HTTPField.Name, detail: String) -> Problem {
         Problem(
             .malformedHeader, "\(name.rawName): \(detail)",
             errors: [ProblemDocument.Item(pointer: name.rawName, detail: detail)])

@@ -16,8 +16,8 @@ struct TraceParent {
         self.value = value
     }
 
-    /// Checks the format: a 2-digit version, a 32-digit trace ID, a 16-digit span ID and 2 digits of flags, all in
-    /// hexadecimal. Versions after `00` may append more fields.
+    /// Returns whether `text` is a valid `traceparent` value: a 2-digit version, a 32-digit trace ID, a 16-digit span
+    /// ID and 2 digits of flags, all in hexadecimal. Versions after `00` may append more fields.
     private static func isValid(_ text: [UInt8]) -> Bool {
         let parts = text.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
         let isHexadecimal = parts.prefix(4).joined().allSatisfy {
@@ -35,7 +35,8 @@ struct TraceParent {
         for step in draft.steps.indices { addToMetadata(of: &draft.steps[step].spec) }
     }
 
-    /// Adds the trace to the task's metadata, unless the client has set that entry or the metadata is full.
+    /// Adds a `traceparent` entry to the task's metadata, unless the client has already set one or the metadata is
+    /// full.
     ///
     /// - Parameter reservedEntries: The number of metadata entries that the caller adds later.
     func addToMetadata(of spec: inout TaskSpec, reserving reservedEntries: Int = 0) {

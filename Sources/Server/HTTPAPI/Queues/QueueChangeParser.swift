@@ -9,7 +9,7 @@ enum QueueChangeParser {
     ]
 
     static func parse(_ body: [UInt8]) throws(Problem) -> [QueueField] {
-        try FieldReader.parseSettingsChange(body, names: fieldNames, readField: readField)
+        try FieldReader.parseSettingsChange(body, allowedFieldNames: fieldNames, readField: readNullableSetting)
     }
 
     private static func fieldWithDefaultValue(named key: String) -> QueueField? {
@@ -27,71 +27,78 @@ enum QueueChangeParser {
         }
     }
 
-    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String)
+    private static func readNullableSetting(from reader: inout FieldReader, named key: String, at jsonPointer: String)
         throws(JSONError) -> QueueField?
     {
         guard try reader.parser.peekValueKind() == .null else {
-            return try readValue(from: &reader, named: key, fieldPointer)
+            return try readNonNullSetting(from: &reader, named: key, at: jsonPointer)
         }
         try reader.parser.skipValue()
         return fieldWithDefaultValue(named: key)
     }
 
-    private static func readValue(from reader: inout FieldReader, named key: String, _ fieldPointer: String)
+    private static func readNonNullSetting(from reader: inout FieldReader, named key: String, at jsonPointer: String)
         throws(JSONError) -> QueueField?
     {
         switch key {
-        case "paused": try reader.readBool(fieldPointer).map { .isPaused($0) }
-        case "max_length": try reader.readInteger(fieldPointer, in: 0...Int(UInt32.max)).map { .maxLength(UInt32($0)) }
+        case "paused": try reader.readBool(at: jsonPointer).map { .isPaused($0) }
+        case "max_length":
+            try reader.readInteger(at: jsonPointer, in: 0...Int(UInt32.max)).map { .maxLength(UInt32($0)) }
         case "max_bytes":
-            try reader.readInteger(fieldPointer, in: 0...Int(Limits.queueBytes)).map { .maxBytes(UInt64($0)) }
-        case "max_retries": try reader.readInteger(fieldPointer, in: 0...Limits.retries).map { .maxRetries(UInt16($0)) }
+            try reader.readInteger(at: jsonPointer, in: 0...Int(Limits.queueBytes)).map { .maxBytes(UInt64($0)) }
+        case "max_retries":
+            try reader.readInteger(at: jsonPointer, in: 0...Limits.retries).map { .maxRetries(UInt16($0)) }
         case "retry":
-            try reader.expectValue(of: .object, fieldPointer)
-                ? .retry(try reader.readRetryPolicy(fieldPointer, RetryPolicy(maxRetries: 0)))
+            try reader.validateNextValueKind(.object, at: jsonPointer)
+                ? .retry(try reader.readRetryPolicy(at: jsonPointer, defaults: RetryPolicy(maxRetries: 0)))
                 : nil
         case "timeout":
-            try reader.readDuration(fieldPointer, upTo: Limits.timeoutSeconds, allowsZero: false).map {
-                .timeout(UInt32($0))
-            }
-        case "weight": try reader.readInteger(fieldPointer, in: 1...Int(Limits.queueWeight)).map { .weight(UInt16($0)) }
+            try reader.readSecondsAsMilliseconds(at: jsonPointer, maxSeconds: Limits.timeoutSeconds, allowsZero: false)
+                .map {
+                    .timeout(UInt32($0))
+                }
+        case "weight":
+            try reader.readInteger(at: jsonPointer, in: 1...Int(Limits.queueWeight)).map { .weight(UInt16($0)) }
         case "rate_limit":
-            try reader.readNumber(fieldPointer, in: 0.001...Double(Limits.queueRate / 1000)).map {
+            try reader.readNumber(at: jsonPointer, in: 0.001...Double(Limits.queueRate / 1000)).map {
                 .rate(UInt32(($0 * 1000).rounded()))
             }
         case "concurrency":
-            try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { .concurrency(UInt32($0)) }
+            try reader.readInteger(at: jsonPointer, in: 1...Int(UInt32.max)).map { .concurrency(UInt32($0)) }
         default: nil
         }
     }
 }
 
 extension FieldReader {
-    mutating func readBool(_ pointer: String) throws(JSONError) -> Bool? {
-        guard try expectValue(of: .boolean, pointer, "true or false") else { return nil }
+    mutating func readBool(at jsonPointer: String) throws(JSONError) -> Bool? {
+        guard try validateNextValueKind(.boolean, at: jsonPointer, describedAs: "true or false") else { return nil }
         let range = try parser.skipValue()
         return parser.bytes[range.lowerBound] == UInt8(ascii: "t")
     }
 
-    /// Reads an object with any of `backoff`, `base`, `max` and `jitter`. Omitted fields keep their values from
-    /// `policy`.
-    mutating func readRetryPolicy(_ pointer: String, _ policy: RetryPolicy) throws(JSONError) -> RetryPolicy {
+    /// Reads a retry policy: an object with any of `backoff`, `base`, `max` and `jitter`. Omitted fields keep their
+    /// values from the given default policy.
+    mutating func readRetryPolicy(at jsonPointer: String, defaults policy: RetryPolicy) throws(JSONError) -> RetryPolicy
+    {
         var policy = policy
-        guard try expectValue(of: .object, pointer) else { return policy }
+        guard try validateNextValueKind(.object, at: jsonPointer) else { return policy }
         try parser.beginObject()
-        var members = Members(of: ["backoff", "base", "max", "jitter"], at: pointer)
-        while let (key, pointer) = try nextMember(&members) {
+        var members = Members(of: ["backoff", "base", "max", "jitter"], at: jsonPointer)
+        while let (key, jsonPointer) = try nextMember(&members) {
             switch key {
-            case "backoff": policy.backoff = try readEnumCase(pointer, \.name) ?? policy.backoff
+            case "backoff": policy.backoff = try readEnumCase(at: jsonPointer, nameOfCase: \.name) ?? policy.backoff
             case "base":
-                if let base = try readDuration(pointer, upTo: APILimits.retryDelaySeconds) {
+                if let base = try readSecondsAsMilliseconds(at: jsonPointer, maxSeconds: APILimits.retryDelaySeconds) {
                     policy.base = UInt32(base)
                 }
             case "max":
-                let maximum = try readDuration(pointer, upTo: APILimits.retryDelaySeconds)
+                let maximum = try readSecondsAsMilliseconds(at: jsonPointer, maxSeconds: APILimits.retryDelaySeconds)
                 if let maximum { policy.maximum = UInt32(maximum) }
             default:
-                if let jitter = try readNumber(pointer, in: 0...1) { policy.jitter = UInt16((jitter * 1000).rounded()) }
+                if let jitter = try readNumber(at: jsonPointer, in: 0...1) {
+                    policy.jitter = UInt16((jitter * 1000).rounded())
+                }
             }
         }
         return policy

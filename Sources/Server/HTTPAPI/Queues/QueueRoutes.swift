@@ -71,11 +71,11 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard NodeName.isValid(name) else {
-            throw Problem.invalid("queue", "\(nameRule), got \(quoted(name))")
+            throw Problem.invalid(at: "queue", "\(nameRule), got \(quoted(name))")
         }
         let fields = try QueueChangeParser.parse(request.body)
         let settings = try await changeSettings(.queue(name, fields))
-        return jsonResponse(QueueSettingsDocument(settings.queue(name)))
+        return jsonResponse(QueueSettingsDocument(settings.queueSettings(named: name)))
     }
 }
 
@@ -94,10 +94,10 @@ extension Schemas {
             ),
             "base": secondsSchema(
                 description: "Delay before the first retry, in seconds. Defaults to 1.",
-                upTo: APILimits.retryDelaySeconds),
+                maxSeconds: APILimits.retryDelaySeconds),
             "max": secondsSchema(
                 description: "Maximum delay between retries, in seconds. Defaults to 3600.",
-                upTo: APILimits.retryDelaySeconds),
+                maxSeconds: APILimits.retryDelaySeconds),
             "jitter": [
                 "type": ["number", "null"], "minimum": 0, "maximum": 1,
                 "description": "The fraction by which each delay varies at random. Defaults to 0.2.",
@@ -105,7 +105,7 @@ extension Schemas {
         ],
     ]
 
-    private static func boundedInteger(_ range: ClosedRange<Int>, _ description: String) -> JSONValue {
+    private static func integerSchema(in range: ClosedRange<Int>, description: String) -> JSONValue {
         [
             "type": ["integer", "null"], "minimum": .integer(Int64(range.lowerBound)),
             "maximum": .integer(Int64(range.upperBound)), "description": .string(description),
@@ -117,27 +117,34 @@ extension Schemas {
         "description": "Omitted fields are unchanged, and null resets a field.",
         "properties": [
             "paused": described(nullable(boolean), "If true, no task in the queue starts. Running tasks continue."),
-            "max_length": boundedInteger(
-                0...Int(UInt32.max),
-                "Maximum number of unfinished tasks, divided evenly among the nodes. Further submissions are rejected."),
-            "max_bytes": boundedInteger(
-                0...Int(Limits.queueBytes),
-                "Approximate size limit for unfinished tasks, divided evenly among the nodes. At least one task is always accepted."
+            "max_length": integerSchema(
+                in: 0...Int(UInt32.max),
+                description:
+                    "Maximum number of unfinished tasks, divided evenly among the nodes. Further submissions are rejected."
             ),
-            "max_retries": boundedInteger(0...Limits.retries, "Default for tasks that do not set `max_retries`."),
+            "max_bytes": integerSchema(
+                in: 0...Int(Limits.queueBytes),
+                description:
+                    "Approximate size limit for unfinished tasks, divided evenly among the nodes. At least one task is always accepted."
+            ),
+            "max_retries": integerSchema(
+                in: 0...Limits.retries, description: "Default for tasks that do not set `max_retries`."),
             "retry": described(retry, "Default for tasks that do not set `retry`."),
             "timeout": secondsSchema(
-                description: "Default for tasks that do not set `timeout`, in seconds.", upTo: Limits.timeoutSeconds),
-            "weight": boundedInteger(
-                1...Int(Limits.queueWeight),
-                "The queue's share of task starts, relative to other queues with ready tasks of the same priority."),
+                description: "Default for tasks that do not set `timeout`, in seconds.",
+                maxSeconds: Limits.timeoutSeconds),
+            "weight": integerSchema(
+                in: 1...Int(Limits.queueWeight),
+                description:
+                    "The queue's share of task starts, relative to other queues with ready tasks of the same priority."),
             "rate_limit": [
                 "type": ["number", "null"], "minimum": .number(0.001),
                 "maximum": .integer(Int64(Limits.queueRate / 1000)),
                 "description":
                     "Maximum task starts per second across the cluster. Up to a tenth of this number can start in one burst.",
             ],
-            "concurrency": boundedInteger(1...Int(UInt32.max), "Maximum number of running tasks across the cluster."),
+            "concurrency": integerSchema(
+                in: 1...Int(UInt32.max), description: "Maximum number of running tasks across the cluster."),
         ],
     ]
 }

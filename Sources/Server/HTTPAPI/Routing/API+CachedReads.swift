@@ -8,7 +8,7 @@ import HTTPTypes
 /// Authorization runs before this code, so a cached response is only served to a caller that is currently allowed to
 /// read it.
 extension API {
-    func handleCacheableRead(_ request: APIRequest, by route: Route) async throws -> Response {
+    func respondUsingCache(to request: APIRequest, route: Route) async throws -> Response {
         let (strippedRequest, maxAge) = try request.extractMaxAge()
         func buildResponse() async throws -> ResponseCache.CachedResponse {
             let start = ContinuousClock.now
@@ -57,16 +57,18 @@ extension APIRequest {
     /// Returns the `max_age` value, and a copy of the request without that parameter for the route's handler.
     fileprivate func extractMaxAge() throws(Problem) -> (APIRequest, maxAge: Duration?) {
         guard let parts = request.head.query?.split(separator: "&") else { return (self, nil) }
-        func isMaxAge(_ part: Substring) -> Bool { part.hasPrefix("max_age=") || part == "max_age" }
-        let given = parts.filter(isMaxAge)
+        func isMaxAgeParameter(_ queryPart: Substring) -> Bool {
+            queryPart.hasPrefix("max_age=") || queryPart == "max_age"
+        }
+        let given = parts.filter(isMaxAgeParameter)
         guard let text = given.first?.dropFirst("max_age=".count) else { return (self, nil) }
-        guard given.count == 1 else { throw Problem.invalid("?max_age", "must not appear more than once") }
+        guard given.count == 1 else { throw Problem.invalid(at: "?max_age", "must not appear more than once") }
         guard let seconds = Double(text), (0...Double(APILimits.maxAgeSeconds)).contains(seconds) else {
             throw Problem.invalid(
-                "?max_age", "must be from 0 to \(APILimits.maxAgeSeconds) seconds, got \(quoted(text))")
+                at: "?max_age", "must be from 0 to \(APILimits.maxAgeSeconds) seconds, got \(quoted(text))")
         }
         var head = request.head
-        let otherParts = parts.filter { !isMaxAge($0) }
+        let otherParts = parts.filter { !isMaxAgeParameter($0) }
         head.target = head.path + (otherParts.isEmpty ? "" : "?" + otherParts.joined(separator: "&"))
         let strippedRequest = APIRequest(
             request: Request(head, body: body, client: client), pathParameter: pathParameter,
@@ -76,5 +78,5 @@ extension APIRequest {
 }
 
 extension HTTPField.Name {
-    static let serverTiming = constant("Server-Timing")
+    static let serverTiming = fromLiteral("Server-Timing")
 }

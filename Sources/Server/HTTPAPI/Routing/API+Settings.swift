@@ -26,7 +26,7 @@ extension Problem {
     static func changeNotApplied(_ reason: String) -> Problem { .unavailable("\(reason); nothing was changed") }
 
     static func changeUnconfirmed(_ reason: String) -> Problem {
-        .unavailable("\(reason); the change may still take effect", retryAfter: 2)
+        .unavailable("\(reason); the change may still take effect", retryAfterSeconds: 2)
     }
 
     static func settingsRejected(_ rejection: SettingsRejection) -> Problem {
@@ -54,7 +54,7 @@ extension Problem {
         case .tokenExists:
             Problem(.tokenExists, "a token with this name already exists; revoke it first or choose another name")
         case .invalid, .tooManySchedules, .schedulesTooLarge, .unknownSchedule, .tooManyApps:
-            Problem.invalid("", "the resulting settings would be invalid or exceed a limit; nothing was changed")
+            Problem.invalid(at: "", "the resulting settings would be invalid or exceed a limit; nothing was changed")
         }
     }
 }

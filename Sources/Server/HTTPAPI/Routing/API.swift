@@ -7,14 +7,14 @@ import Logging
 
 /// The context in which a request is handled: the cluster service, the server's settings and the authenticated caller.
 ///
-/// Size: the route handlers are extensions of this type, next to their routes. No handler is mutating, so the
-/// extensions share no state that they could change. A type per resource would only hold this same context.
+/// Size: this type is large, because all route handlers are extensions of it, next to their routes. No handler is
+/// mutating, so the extensions share no mutable state. Separate types per resource would all hold this same context.
 struct API: Sendable {
     let service: any ClusterService
     /// The wall clock, against which `run_at` and `expires_at` are evaluated.
     let clock: @Sendable () -> Timestamp
     var originGuard = OriginGuard()
-    /// Whether this address rejects all requests that make changes.
+    /// Whether the listening address is read-only, so that all requests that make changes are rejected.
     var isReadOnly = false
     /// Whether clients connect to this node over HTTPS. The other nodes are assumed to use the same scheme.
     var isSecure = false
@@ -26,7 +26,8 @@ struct API: Sendable {
     var authenticator: TokenAuthenticator?
     /// The authenticated caller of the current request. Nil if the request has no token and needs none.
     var caller: Caller?
-    /// Whether the request submits the nested workflow of a step in a saga, which is a workflow with compensations.
+    /// Whether the request submits a nested workflow for a step of a saga. A saga is a workflow that undoes its
+    /// completed steps if it fails.
     var isInSaga = false
     var requestMetrics = RequestMetrics(Route.all)
     let responseCache = ResponseCache()
@@ -34,12 +35,12 @@ struct API: Sendable {
 
     func jsonResponse(
         _ document: some JSONWritable, status: HTTPResponse.Status = .ok, headers: HTTPFields = [:],
-        reserving: Int = 512
+        reservingBytes: Int = 512
     ) -> Response {
         var fields = headers
         fields[.contentType] = "application/json"
         return Response(
-            status: status, headers: fields, body: JSONWriter.encodedBytes(of: document, reserving: reserving))
+            status: status, headers: fields, body: JSONWriter.encodedBytes(of: document, reserving: reservingBytes))
     }
 
     /// Returns the task ID in the request's path. Throws a 404 problem if the ID is malformed.
@@ -51,25 +52,25 @@ struct API: Sendable {
         return id
     }
 
-    func taskNotFoundProblem(_ id: TaskID) -> Problem {
+    func taskNotFoundProblem(for id: TaskID) -> Problem {
         Problem(.notFound, "task \(id) not found; the ID is wrong, or the task finished and was deleted", id: id)
     }
 
     /// Runs an operation on a task, and converts a `TaskLookupError` into a `Problem`.
     ///
     /// - Parameters:
-    ///   - unknown: The problem to throw instead of the default "task not found".
-    ///   - gone: The problem to throw if the task has finished and is no longer in any ledger. The appropriate error
-    ///     depends on the route.
+    ///   - ifUnknown: The problem to throw if the task is unknown. Nil throws the default "task not found".
+    ///   - ifNoLongerStored: The problem to throw if the task has finished and the nodes no longer store it. The
+    ///     appropriate error depends on the route.
     func mapLookupErrors<Value>(
-        forTask id: TaskID, unknown: Problem? = nil, gone: Problem, _ operation: () async throws -> Value
+        forTask id: TaskID, ifUnknown: Problem? = nil, ifNoLongerStored: Problem, _ operation: () async throws -> Value
     ) async throws -> Value {
         do {
             return try await operation()
         } catch let lookupError as TaskLookupError {
             switch lookupError {
-            case .unknown: throw unknown ?? taskNotFoundProblem(id)
-            case .archived, .expired: throw gone
+            case .unknown: throw ifUnknown ?? taskNotFoundProblem(for: id)
+            case .archived, .expired: throw ifNoLongerStored
             case .unavailable(let reason): throw Problem.unavailable(reason)
             case .unconfirmed(let reason): throw Problem(.unconfirmed, reason, id: id)
             }

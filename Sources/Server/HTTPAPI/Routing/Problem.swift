@@ -141,11 +141,11 @@ struct Problem: Error {
         self.headers = headers
     }
 
-    static func unknownTaskType(_ type: String, nearest: String?, at pointer: String) -> Problem {
+    static func unknownTaskType(_ type: String, closestMatch: String?, at jsonPointer: String) -> Problem {
         Problem(
             .unknownTaskType,
-            unknownTypesMessage([type], nearest: nearest),
-            errors: [ProblemDocument.Item(pointer: pointer, detail: "names an unknown task type")])
+            unknownTypesMessage([type], suggestedType: closestMatch),
+            errors: [ProblemDocument.Item(pointer: jsonPointer, detail: "names an unknown task type")])
     }
 
     static let callbackUnsigned = Problem(
@@ -167,10 +167,10 @@ struct Problem: Error {
         ])
 
     /// Returns the problem for one invalid parameter, header or field.
-    static func invalid(_ pointer: String, _ detail: String) -> Problem {
+    static func invalid(at jsonPointer: String, _ detail: String) -> Problem {
         Problem(
-            .invalidInput, pointer.isEmpty ? detail : "\(pointer): \(detail)",
-            errors: [ProblemDocument.Item(pointer: pointer, detail: detail)])
+            .invalidInput, jsonPointer.isEmpty ? detail : "\(jsonPointer): \(detail)",
+            errors: [ProblemDocument.Item(pointer: jsonPointer, detail: detail)])
     }
 
     static func invalid(_ errors: [ProblemDocument.Item]) -> Problem {
@@ -184,16 +184,16 @@ struct Problem: Error {
         return Problem(.invalidInput, "\(count) in the \(subject); \(effect)", errors: errors)
     }
 
-    static func malformed(_ error: JSONError) -> Problem {
+    static func malformedJSON(_ error: JSONError) -> Problem {
         Problem(.malformedJSON, "invalid JSON at byte \(error.offset): \(error.reason)", offset: error.offset)
     }
 
-    static func unavailable(_ reason: String, retryAfter: Int = 1) -> Problem {
-        Problem(.unavailable, reason, headers: [.retryAfter: String(retryAfter)])
+    static func unavailable(_ reason: String, retryAfterSeconds: Int = 1) -> Problem {
+        Problem(.unavailable, reason, headers: [.retryAfter: String(retryAfterSeconds)])
     }
 
-    static func contentTooLarge(limit: Int) -> Problem {
-        Problem(.contentTooLarge, "the request body must be at most \(limit) bytes")
+    static func contentTooLarge(maxBytes: Int) -> Problem {
+        Problem(.contentTooLarge, "the request body must be at most \(maxBytes) bytes")
     }
 
     var response: Response {
@@ -212,7 +212,7 @@ struct Problem: Error {
                 .headerTooLarge,
                 "the request headers must be at most \(limits.headerBytes) bytes and \(limits.headerFields) fields")
         case .targetTooLong: self.init(.uriTooLong, "the URI must be at most \(limits.targetBytes) bytes")
-        case .bodyTooLarge: self = .contentTooLarge(limit: limits.bodyBytes)
+        case .bodyTooLarge: self = .contentTooLarge(maxBytes: limits.bodyBytes)
         case .bodyBudgetExhausted:
             self = .unavailable("this node is receiving too many large request bodies; try again")
         case .responseBudgetExhausted:

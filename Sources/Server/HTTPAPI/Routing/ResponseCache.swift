@@ -39,8 +39,9 @@ final class ResponseCache: Sendable {
     private struct State {
         /// The cache entries, oldest first.
         var entries: [Entry] = []
-        /// The requests that wait for a response being built, by entry number. The entry may already have been evicted.
-        var waiters: [UInt64: [Waiter]] = [:]  // Bound: one waiter per connection.
+        /// The requests that are waiting for a response that is still being built, by cache entry number. Waiters stay
+        /// here even if their entry is evicted.
+        var waiters: [UInt64: [Waiter]] = [:]  // Bound: at most one waiter per connection.
         var lastNumber: UInt64 = 0
 
         mutating func evictEntries(at now: ContinuousClock.Instant) {
@@ -74,7 +75,7 @@ final class ResponseCache: Sendable {
             return cached
         case .miss(let number):
             var shared: CachedResponse?
-            defer { completeEntry(number, with: shared, at: now) }
+            defer { storeResponseAndResumeWaiters(entryNumber: number, response: shared, at: now) }
             let cached = try await build()
             if cached.response.status == .ok, cached.response.body.count <= APILimits.cachedResponseBytes {
                 shared = cached
@@ -100,7 +101,8 @@ final class ResponseCache: Sendable {
         }
     }
 
-    /// Returns the entry's response, waiting for it if necessary. Nil if the response cannot be shared.
+    /// Returns the entry's response, and waits for it if it is still being built. Returns nil if the response turned
+    /// out not to be cacheable, such as an error.
     private func waitForResponse(of entry: Entry) async -> CachedResponse? {
         if let cached = entry.cached { return cached }
         return await withCheckedContinuation { (waiter: Waiter) in
@@ -113,7 +115,9 @@ final class ResponseCache: Sendable {
         }
     }
 
-    private func completeEntry(_ number: UInt64, with cached: CachedResponse?, at now: ContinuousClock.Instant) {
+    private func storeResponseAndResumeWaiters(
+        entryNumber number: UInt64, response cached: CachedResponse?, at now: ContinuousClock.Instant
+    ) {
         let waiters = state.withLock { state in
             if let index = state.entries.firstIndex(where: { $0.number == number }) {
                 if cached == nil { state.entries.remove(at: index) } else { state.entries[index].cached = cached }
@@ -130,7 +134,7 @@ extension APILimits {
     /// The maximum number of cached responses per listening address. `responseCacheBytes` limits their total size.
     static let cachedResponses = 64
     static let responseCacheBytes = 8 << 20
-    /// The maximum size of one cached response, in bytes. A larger response is built for each client, which may have to
-    /// wait for buffer capacity (see `ClientPresence`).
+    /// The maximum size of one cached response, in bytes. A larger response is not cached, but built separately for
+    /// each client, which may have to wait for response memory (see `ClientPresence`).
     static let cachedResponseBytes = 1 << 20
 }

@@ -12,8 +12,8 @@ struct Route: Sendable {
     /// The scope that a token needs. This property has no default, so that every route must choose a scope.
     let scope: Scope
     var patternCheck = PatternCheck.reject
-    /// The path that replaces this deprecated route, if any. A deprecated route keeps working and stays in the OpenAPI
-    /// document, because generated clients depend on its operation ID.
+    /// The path that replaces this route, or nil if the route is not deprecated. A deprecated route keeps working and
+    /// stays in the OpenAPI document, because generated clients depend on its operation ID.
     var replacedBy: String?
     let operation: Operation
     let handler: @Sendable (API, APIRequest) async throws -> Response

@@ -5,8 +5,9 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Parses the body of `PUT /api/schedules/{schedule}` into a draft, or reports all its validation errors. The node
-/// checks later whether the time zone exists, because the node has the time zone files.
+/// Parses the body of `PUT /api/schedules/{schedule}` into a `ScheduleDraft`, or reports all its validation errors.
+/// Only the syntax of the time zone name is checked here. The schedule service, which reads the time zone files, checks
+/// that the zone exists.
 struct ScheduleParser {
     static let fieldNames = ["cron", "interval", "time_zone", "jitter", "overlap", "catch_up", "paused", "task"]
 
@@ -39,9 +40,9 @@ struct ScheduleParser {
         var parser = ScheduleParser(body, now: now, settings: settings)
         do {
             try parser.readBody()
-            try parser.reader.parser.expectEndOfInput()
+            try parser.reader.parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
         guard let draft = parser.makeDraft(named: name), parser.reader.errors.isEmpty else {
             throw Problem.invalid(parser.reader.errors, in: "schedule")
@@ -50,61 +51,68 @@ struct ScheduleParser {
     }
 
     private mutating func readBody() throws(JSONError) {
-        guard try reader.expectRootObject(describedAs: "an object with \"task\" and either \"cron\" or \"interval\"")
+        guard
+            try reader.validateRootIsObject(describedAs: "an object with \"task\" and either \"cron\" or \"interval\"")
         else {
             return
         }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.fieldNames)
-        while let (key, fieldPointer) = try reader.nextMember(&members) {
-            try readValue(of: key, fieldPointer)
+        while let (key, jsonPointer) = try reader.nextMember(&members) {
+            try readField(named: key, at: jsonPointer)
         }
         validateFieldCombinations()
     }
 
-    private mutating func readValue(of key: String, _ fieldPointer: String) throws(JSONError) {
+    private mutating func readField(named key: String, at jsonPointer: String) throws(JSONError) {
         switch key {
         case "cron":
-            guard let text = try reader.readString(fieldPointer, "a cron expression") else { return }
+            guard let text = try reader.readString(at: jsonPointer, describedAs: "a cron expression") else { return }
             do throws(ScheduleError) {
                 _ = try CronExpression(text)
                 cron = text
             } catch {
-                reader.reportError(fieldPointer, error.description)
+                reader.reportError(at: jsonPointer, error.description)
             }
         case "interval":
-            guard let value = try reader.readDuration(fieldPointer, upTo: Int(Limits.longestInterval / 1000)) else {
+            guard
+                let value = try reader.readSecondsAsMilliseconds(
+                    at: jsonPointer, maxSeconds: Int(Limits.longestInterval / 1000))
+            else {
                 return
             }
             guard value >= UInt64(Limits.scheduleInterval) else {
-                return reader.reportError(fieldPointer, "must be at least \(Limits.scheduleInterval / 1000) second")
+                return reader.reportError(at: jsonPointer, "must be at least \(Limits.scheduleInterval / 1000) second")
             }
             interval = value
         case "time_zone":
-            guard let name = try reader.readString(fieldPointer, "a time zone name") else { return }
+            guard let name = try reader.readString(at: jsonPointer, describedAs: "a time zone name") else { return }
             guard TimeZoneRules.isValidZoneName(name) else {
                 return reader.reportError(
-                    fieldPointer, "must be a time zone name such as \"Europe/Zurich\" or \"UTC\", got \(quoted(name))")
+                    at: jsonPointer,
+                    "must be a time zone name such as \"Europe/Zurich\" or \"UTC\", got \(quoted(name))")
             }
             zone = name
-        case "jitter": jitter = try reader.readDuration(fieldPointer, upTo: Int(Limits.scheduleJitter / 1000))
-        case "overlap": overlap = try reader.readEnumCase(fieldPointer, \.name)
-        case "catch_up": catchUp = try reader.readEnumCase(fieldPointer, \.name)
-        case "paused": isPaused = try reader.readBool(fieldPointer)
-        default: try readTask(fieldPointer)
+        case "jitter":
+            jitter = try reader.readSecondsAsMilliseconds(
+                at: jsonPointer, maxSeconds: Int(Limits.scheduleJitter / 1000))
+        case "overlap": overlap = try reader.readEnumCase(at: jsonPointer, nameOfCase: \.name)
+        case "catch_up": catchUp = try reader.readEnumCase(at: jsonPointer, nameOfCase: \.name)
+        case "paused": isPaused = try reader.readBool(at: jsonPointer)
+        default: try readScheduledTask(at: jsonPointer)
         }
     }
 
-    private mutating func readTask(_ fieldPointer: String) throws(JSONError) {
-        let (outcome, inherited) = try SubmissionParser.parse(
-            scheduled: &reader.parser, now: now, settings: settings)
+    private mutating func readScheduledTask(at jsonPointer: String) throws(JSONError) {
+        let (outcome, inherited) = try SubmissionParser.parseScheduleTask(
+            from: &reader.parser, now: now, settings: settings)
         switch outcome {
         case .invalid(let items):
-            for item in items { reader.reportError(fieldPointer + item.pointer, item.detail) }
+            for item in items { reader.reportError(at: jsonPointer + item.pointer, item.detail) }
         case .spec(let spec):
             guard spec.payload.count <= Limits.scheduledPayloadBytes else {
                 return reader.reportError(
-                    fieldPointer + "/payload",
+                    at: jsonPointer + "/payload",
                     "must be at most \(Limits.scheduledPayloadBytes) bytes in a schedule, got \(spec.payload.count)")
             }
             task = spec
@@ -113,16 +121,16 @@ struct ScheduleParser {
     }
 
     private mutating func validateFieldCombinations() {
-        func hasError(_ field: String) -> Bool { reader.errors.contains { $0.pointer.hasPrefix("/\(field)") } }
+        func hasError(inField field: String) -> Bool { reader.errors.contains { $0.pointer.hasPrefix("/\(field)") } }
         if cron != nil, interval != nil {
-            reader.reportError("/interval", "cannot be combined with \"cron\"")
-        } else if cron == nil, interval == nil, !hasError("cron"), !hasError("interval") {
-            reader.reportError("/cron", "is required unless \"interval\" is set")
+            reader.reportError(at: "/interval", "cannot be combined with \"cron\"")
+        } else if cron == nil, interval == nil, !hasError(inField: "cron"), !hasError(inField: "interval") {
+            reader.reportError(at: "/cron", "is required unless \"interval\" is set")
         }
         if zone != nil, interval != nil, cron == nil {
-            reader.reportError("/time_zone", "applies only to \"cron\", not to \"interval\"")
+            reader.reportError(at: "/time_zone", "applies only to \"cron\", not to \"interval\"")
         }
-        if task == nil, !hasError("task") { reader.reportError("/task", "is required") }
+        if task == nil, !hasError(inField: "task") { reader.reportError(at: "/task", "is required") }
     }
 
     private func makeDraft(named name: String) -> ScheduleDraft? {

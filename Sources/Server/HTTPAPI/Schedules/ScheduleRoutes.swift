@@ -58,7 +58,7 @@ extension API {
     func handleListSchedules(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let reports = await service.schedules.schedules(named: nil)
-        return jsonResponse(SchedulesDocument(reports), reserving: 256 + 1024 * reports.count)
+        return jsonResponse(SchedulesDocument(reports), reservingBytes: 256 + 1024 * reports.count)
     }
 
     /// Handles `GET /api/schedules/{schedule}`.
@@ -69,7 +69,7 @@ extension API {
         else {
             throw scheduleNotFoundProblem(for: request)
         }
-        return jsonResponse(ScheduleDocument(report), reserving: 2048)
+        return jsonResponse(ScheduleDocument(report), reservingBytes: 2048)
     }
 
     /// Handles `PUT /api/schedules/{schedule}`.
@@ -78,25 +78,25 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard NodeName.isValid(name) else {
-            throw Problem.invalid("schedule", "\(nameRule), got \(quoted(name))")
+            throw Problem.invalid(at: "schedule", "\(nameRule), got \(quoted(name))")
         }
         let now = clock()
         let draft = try ScheduleParser.parse(request.body, name: name, now: now, settings: service.settings.lastSeen)
-        try await declareTypes(of: request)
-        if draft.task.needsNewFeatureLevel { try await requireCurrentFeatureLevel() }
+        try await registerDeclaredTaskTypes(in: request)
+        if draft.task.needsNewFeatureLevel { try await raiseClusterFeatureLevel() }
         switch await service.schedules.setSchedule(draft) {
         case .created(let report):
             return jsonResponse(
                 ScheduleDocument(report), status: .created, headers: [.location: "/api/schedules/\(name)"],
-                reserving: 2048)
-        case .changed(let report): return jsonResponse(ScheduleDocument(report), reserving: 2048)
-        case .unknownTimeZone(let reason): throw Problem.invalid("/time_zone", reason)
+                reservingBytes: 2048)
+        case .changed(let report): return jsonResponse(ScheduleDocument(report), reservingBytes: 2048)
+        case .unknownTimeZone(let reason): throw Problem.invalid(at: "/time_zone", reason)
         case .callbackUnsigned: throw Problem.callbackUnsigned
         case .unknownNestedType(let type, let nearest):
-            throw Problem.unknownTaskType(type, nearest: nearest, at: "/task/payload")
+            throw Problem.unknownTaskType(type, closestMatch: nearest, at: "/task/payload")
         case .unknownTaskType(let nearest):
-            throw Problem.unknownTaskType(draft.task.type, nearest: nearest, at: "/task/task_type")
-        case .rejected(let rejection): throw scheduleProblem(for: rejection, request)
+            throw Problem.unknownTaskType(draft.task.type, closestMatch: nearest, at: "/task/task_type")
+        case .rejected(let rejection): throw scheduleProblem(for: rejection, request: request)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason): throw Problem.changeUnconfirmed(reason)
         }
@@ -108,14 +108,15 @@ extension API {
         guard NodeName.isValid(request.pathParameter) else { throw scheduleNotFoundProblem(for: request) }
         switch await service.settings.changeSettings(.deleteSchedule(request.pathParameter)) {
         case .applied: return Response(status: .noContent)
-        case .rejected(let rejection): throw scheduleProblem(for: rejection, request)
+        case .rejected(let rejection): throw scheduleProblem(for: rejection, request: request)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason):
-            throw Problem.unavailable("\(reason); the deletion of the schedule may still take effect", retryAfter: 2)
+            throw Problem.unavailable(
+                "\(reason); the deletion of the schedule may still take effect", retryAfterSeconds: 2)
         }
     }
 
-    private func scheduleProblem(for rejection: SettingsRejection, _ request: APIRequest) -> Problem {
+    private func scheduleProblem(for rejection: SettingsRejection, request: APIRequest) -> Problem {
         switch rejection {
         case .unknownSchedule: scheduleNotFoundProblem(for: request)
         case .tooManySchedules:
@@ -128,7 +129,7 @@ extension API {
                 "schedules are limited to \(Limits.schedulesBytes) bytes in total; delete some or make their tasks smaller"
             )
         case .invalid, .tooManyQueues, .tooManySubscriptions, .tooManyTypes, .tooManyApps, .tooManyTokens, .tokenExists:
-            .invalid("", "the schedule is invalid or would exceed a limit; nothing was changed")
+            .invalid(at: "", "the schedule is invalid or would exceed a limit; nothing was changed")
         }
     }
 
@@ -140,11 +141,11 @@ extension API {
 extension Schemas {
     static let scheduleSchemas: [String: JSONValue] = [
         "Schedule": schedule, "ScheduleDraft": scheduleDraft,
-        "Schedules": object(["schedules": array(reference("Schedule"))]),
+        "Schedules": object(["schedules": array(reference(toSchema: "Schedule"))]),
     ]
 
     private static let scheduledTask = described(
-        submission(in: .schedule),
+        submissionSchema(in: .schedule),
         "The task to submit on each run. It cannot have a start time, dependencies, or an idempotency, "
             + "ordering or deduplication key. Its payload is limited to \(Limits.scheduledPayloadBytes) bytes."
     )
@@ -166,7 +167,7 @@ extension Schemas {
                 nullable(string), "The time zone of the cron expression, such as Europe/Zurich. Defaults to UTC."),
             "jitter": secondsSchema(
                 description: "Delay each run by a pseudorandom time of up to this many seconds.",
-                upTo: Int(Limits.scheduleJitter / 1000)),
+                maxSeconds: Int(Limits.scheduleJitter / 1000)),
             "overlap": described(
                 nullable(stringEnum(OverlapPolicy.allCases.map(\.name))),
                 "What happens if the previous run's task is unfinished. `skip` (default) skips "

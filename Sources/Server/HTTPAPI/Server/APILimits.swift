@@ -2,7 +2,8 @@ import ApusPrimitives
 
 /// The fixed limits of the HTTP API.
 enum APILimits {
-    /// The maximum number of validation errors reported for one task. The client sees further errors on its next try.
+    /// The maximum number of validation errors reported for one task. Further errors are reported once the client has
+    /// fixed these and resubmits.
     static let reportedErrors = 32
     /// The maximum number of validation errors reported for each task of a batch.
     static let reportedBatchErrors = 4

@@ -28,24 +28,27 @@ struct APIResponder: Sendable {
     private func checkOriginAndRespond(to request: Request) async -> Response {
         let requestOrigin: OriginGuard.RequestOrigin
         do {
-            requestOrigin = try await api.originGuard.checkOrigin(of: request.head) {
-                await api.service.monitoring.clientAddresses()
+            requestOrigin = try await api.originGuard.validateOrigin(of: request.head) {
+                await api.service.monitoring.memberHTTPAddresses()
             }
         } catch {
             return error.response.withCacheAndCORSHeaders(for: .untrusted)
         }
-        let response = await routeAndMapErrors(request, requestOrigin)
+        let response = await routeRequestCatchingErrors(request, origin: requestOrigin)
         if case .trusted = requestOrigin, request.method == .options,
             request.headers[.accessControlRequestMethod] != nil
         {
-            return Response.preflight(response.headers[.allow] ?? "GET").withCacheAndCORSHeaders(for: requestOrigin)
+            return Response.preflightResponse(allowedMethods: response.headers[.allow] ?? "GET")
+                .withCacheAndCORSHeaders(for: requestOrigin)
         }
         return response.withCacheAndCORSHeaders(for: requestOrigin)
     }
 
-    private func routeAndMapErrors(_ request: Request, _ requestOrigin: OriginGuard.RequestOrigin) async -> Response {
+    private func routeRequestCatchingErrors(_ request: Request, origin requestOrigin: OriginGuard.RequestOrigin) async
+        -> Response
+    {
         do {
-            return try await routeRequest(request, requestOrigin)
+            return try await routeRequest(request, origin: requestOrigin)
         } catch let problem as Problem {
             return problem.response
         } catch {
@@ -54,7 +57,9 @@ struct APIResponder: Sendable {
         }
     }
 
-    private func routeRequest(_ request: Request, _ requestOrigin: OriginGuard.RequestOrigin) async throws -> Response {
+    private func routeRequest(_ request: Request, origin requestOrigin: OriginGuard.RequestOrigin) async throws
+        -> Response
+    {
         let path = request.head.path
         guard let (endpoint, parameter) = routes.findEndpoint(for: path) else {
             if path == "*", request.method == .options { return Response(status: .noContent) }

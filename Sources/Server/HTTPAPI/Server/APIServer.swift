@@ -29,7 +29,7 @@ public struct APIServer: Sendable {
         settings: ServerSettings = ServerSettings(), publicOrigins: [WebOrigin] = [], isReadOnly: Bool = false,
         isSecure: Bool = false, authenticator: TokenAuthenticator? = nil, sibling: APIServer? = nil, logger: Logger
     ) {
-        var api = API(service: service, clock: wallClock, logger: logger)
+        var api = API(service: service, clock: currentWallClockTime, logger: logger)
         api.originGuard = OriginGuard(listeningOn: address, publicOrigins: publicOrigins)
         api.authenticator = authenticator ?? TokenAuthenticator(service, addresses: [address])
         api.isReadOnly = isReadOnly
@@ -45,8 +45,8 @@ public struct APIServer: Sendable {
         self.logger = logger
         server = HTTPServer(
             on: network, scheduler: scheduler, settings: settings,
-            // A submission costs less than a hop to another thread and back. Reads are not inlined, because they can be
-            // large.
+            // Small POST requests run on the event loop, because handling them costs less than switching to another
+            // thread and back. Other requests run on the thread pool, because their responses can be large.
             runsInline: { $0.method == .post && $0.body.count <= Self.inlineBodyBytes },
             faultResponse: { Problem($0, settings: settings).response.withCacheAndCORSHeaders(for: .untrusted) },
             handler: { await responder.respond(to: $0) })
@@ -68,7 +68,7 @@ public struct APIServer: Sendable {
 }
 
 /// Returns the system's current time, in milliseconds since the Unix epoch.
-@Sendable func wallClock() -> Timestamp {
+@Sendable func currentWallClockTime() -> Timestamp {
     var time = timespec()
     clock_gettime(CLOCK_REALTIME, &time)
     return Timestamp(milliseconds: Int64(time.tv_sec) * 1000 + Int64(time.tv_nsec) / 1_000_000)

@@ -10,21 +10,21 @@ public struct DirectAPI: Sendable {
     private let routes = RouteTable(Route.all)
 
     public init(service: any ClusterService, logger: Logger) {
-        self.init(service: service, logger: logger, clock: wallClock)
+        self.init(service: service, logger: logger, clock: currentWallClockTime)
     }
 
     package init(service: any ClusterService, logger: Logger, clock: @escaping @Sendable () -> Timestamp) {
         api = API(service: service, clock: clock, logger: logger)
     }
 
-    /// A copy for requests on behalf of a step of a workflow with compensations.
+    /// A copy of this API whose requests act for a step of a saga (a workflow with compensating tasks).
     var inSaga: DirectAPI {
         var copy = self
         copy.api.isInSaga = true
         return copy
     }
 
-    /// A copy that authenticates requests as a server does, for tests.
+    /// A copy of this API that requires an API token on every request. Used by tests.
     package var requiringTokens: DirectAPI {
         var copy = self
         copy.api.authenticator = TokenAuthenticator(
@@ -33,11 +33,11 @@ public struct DirectAPI: Sendable {
     }
 
     public func sendRequest(
-        _ method: String, _ path: String, _ body: [UInt8], headers given: [String: String] = [:]
+        method: String, path: String, body: [UInt8], headers extraHeaders: [String: String] = [:]
     ) async -> (status: Int, body: [UInt8]) {
         guard let method = HTTPRequest.Method(rawValue: method) else { return (405, []) }
         var headers: HTTPFields = body.isEmpty ? [:] : [.contentType: "application/json"]
-        for (name, value) in given { if let name = HTTPField.Name(name) { headers[name] = value } }
+        for (name, value) in extraHeaders { if let name = HTTPField.Name(name) { headers[name] = value } }
         let response = await APIResponder(api: api, routes: routes).respond(
             to: Request(RequestHead(method, path, headers: headers), body: body))
         return (response.status.code, response.body)

@@ -25,8 +25,8 @@ struct OriginGuard: Sendable {
     enum RequestOrigin: Hashable {
         /// The request comes from a page of this node, or from no web page at all.
         case sameOrigin
-        /// The request comes from a page of another member, or of this node behind a proxy. CORS headers let the page
-        /// read the response.
+        /// The request comes from a page served by another cluster member, or by this node through a proxy. The
+        /// response gets CORS headers so that the page can read it.
         case trusted(origin: String)
         /// The request comes from an unknown origin, so the browser hides the response from the page.
         case untrusted
@@ -47,18 +47,22 @@ struct OriginGuard: Sendable {
 
     /// Classifies the request's origin, or throws if the request is not allowed.
     ///
-    /// - Parameter members: Returns the HTTP addresses of the cluster's members. Called only for a cross-origin
+    /// - Parameter memberAddresses: Returns the HTTP addresses of the cluster's members. Called only for a cross-origin
     ///   request.
-    func checkOrigin(of request: RequestHead, members: () async -> [Address]) async throws(Problem) -> RequestOrigin {
+    func validateOrigin(of request: RequestHead, memberAddresses: () async -> [Address]) async throws(Problem)
+        -> RequestOrigin
+    {
         let host = request.host ?? ""
-        if isOnLoopback, !Self.isIPv4Literal(host), Self.isRegistrableDomain(host.lowercased()), !isPublicHost(host) {
+        if isOnLoopback, !Self.isIPv4Literal(host), Self.isRegistrableDomain(host.lowercased()),
+            !isHostOfPublicOrigin(host)
+        {
             throw Problem(
                 .misdirected,
                 "this node listens only on loopback and does not accept the Host \(quoted(host)); use 127.0.0.1 or "
                     + "localhost, or, behind a proxy, start the node with --public-url http://\(truncatedHost(host)) (or https://)"
             )
         }
-        // A WebSocket upgrade is treated like a change, because browsers let any page read from a WebSocket.
+        // A WebSocket upgrade counts as a mutating request, because browsers let any page read from a WebSocket.
         let isMutating =
             request.method != .get && request.method != .head && request.method != .options
             || request.headers[.upgrade] != nil
@@ -72,7 +76,9 @@ struct OriginGuard: Sendable {
         if let site {
             if site.matches(hostHeader: host) { return .sameOrigin }
             if publicOrigins.contains(site) { return .trusted(origin: origin) }
-            for member in await members() where Self.isSameAddress(site, member) { return .trusted(origin: origin) }
+            for memberAddress in await memberAddresses() where Self.isOrigin(site, servedBy: memberAddress) {
+                return .trusted(origin: origin)
+            }
         }
         guard isMutating else { return .untrusted }
         let advice = site.map {
@@ -85,7 +91,7 @@ struct OriginGuard: Sendable {
     }
 
     /// Returns whether the host belongs to one of `publicOrigins`. The port is ignored, because some proxies omit it.
-    private func isPublicHost(_ host: String) -> Bool {
+    private func isHostOfPublicOrigin(_ host: String) -> Bool {
         guard !publicOrigins.isEmpty, let (name, _) = WebOrigin.splitHostAndPort(host.lowercased()[...]) else {
             return false
         }
@@ -96,10 +102,10 @@ struct OriginGuard: Sendable {
 
     /// Returns whether the origin refers to the member's address. All loopback names are equivalent, because people
     /// type `localhost` while nodes advertise an IP address.
-    private static func isSameAddress(_ site: WebOrigin, _ member: Address) -> Bool {
-        guard site.port == member.port else { return false }
-        let host = member.host.contains(":") ? "[\(member.host)]" : member.host
-        return site.host == host.lowercased() || isLoopback(member.host) && isLoopback(site.host)
+    private static func isOrigin(_ site: WebOrigin, servedBy memberAddress: Address) -> Bool {
+        guard site.port == memberAddress.port else { return false }
+        let host = memberAddress.host.contains(":") ? "[\(memberAddress.host)]" : memberAddress.host
+        return site.host == host.lowercased() || isLoopback(memberAddress.host) && isLoopback(site.host)
     }
 
     static func isLoopback(_ host: String) -> Bool {
@@ -129,7 +135,7 @@ extension Response {
     /// Returns the response with a default `Cache-Control` header and, for a trusted origin, with CORS headers.
     func withCacheAndCORSHeaders(for requestOrigin: OriginGuard.RequestOrigin) -> Response {
         var response = self
-        // Responses describe a point in time, and caches may store any response that does not forbid it.
+        // Responses go stale immediately, and caches may store any response that does not forbid caching.
         if response.headers[.cacheControl] == nil { response.headers[.cacheControl] = "no-store" }
         guard case .trusted(let origin) = requestOrigin else { return response }
         return response.withCORSHeaders(allowing: origin)
@@ -139,18 +145,18 @@ extension Response {
     func withCORSHeaders(allowing origin: String) -> Response {
         var response = self
         response.headers[.accessControlAllowOrigin] = origin
-        // Dashboard assets already vary by Accept-Encoding.
+        // Append to `Vary` instead of replacing it, because dashboard assets already set `Vary: Accept-Encoding`.
         response.headers[.vary] = response.headers[.vary].map { $0 + ", Origin" } ?? "Origin"
         response.headers[.exposeHeaders] = "Location, Retry-After, Server-Timing"
         return response
     }
 
     /// Returns the response to a CORS preflight request from a trusted origin.
-    static func preflight(_ allowed: String) -> Response {
+    static func preflightResponse(allowedMethods: String) -> Response {
         Response(
             status: .noContent,
             headers: [
-                .accessControlAllowMethods: allowed,
+                .accessControlAllowMethods: allowedMethods,
                 .accessControlAllowHeaders: "Authorization, Content-Type, Idempotency-Key, Prefer",
                 .accessControlMaxAge: "600",
             ])
@@ -158,6 +164,6 @@ extension Response {
 }
 
 extension HTTPField.Name {
-    fileprivate static let fetchSite = constant("Sec-Fetch-Site")
-    fileprivate static let exposeHeaders = constant("Access-Control-Expose-Headers")
+    fileprivate static let fetchSite = fromLiteral("Sec-Fetch-Site")
+    fileprivate static let exposeHeaders = fromLiteral("Access-Control-Expose-Headers")
 }

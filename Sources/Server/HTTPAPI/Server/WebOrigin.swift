@@ -5,7 +5,8 @@ public struct WebOrigin: Hashable, Sendable, CustomStringConvertible {
     let host: String
     let port: UInt16
 
-    /// Parses a URL such as `https://queue.example.com`, with an optional port and path.
+    /// Parses a URL such as `https://queue.example.com`, with an optional port and path. Returns nil if the text is not
+    /// such an HTTP or HTTPS URL.
     public init?(_ text: String) {
         let text = text.lowercased()
         guard let scheme = ["http://", "https://"].first(where: { text.hasPrefix($0) }) else { return nil }

@@ -4,7 +4,7 @@ import ApusTaskLedger
 import HTTPTypes
 
 extension HTTPField.Name {
-    static let apusDeclared = constant("Apus-Declared")
+    static let apusDeclared = fromLiteral("Apus-Declared")
 }
 
 extension API {
@@ -12,22 +12,22 @@ extension API {
     /// them before any worker has served them.
     ///
     /// Call this method after validating the rest of the request, so that a rejected request registers no types.
-    func declareTypes(of request: APIRequest) async throws {
-        let types = try Self.declaredTypes(request.headers)
-        try requireWithinPatterns(types: types)
+    func registerDeclaredTaskTypes(in request: APIRequest) async throws {
+        let types = try Self.declaredTaskTypes(in: request.headers)
+        try requireTokenAllows(taskTypes: types)
         guard !types.isEmpty, await !service.taskTypes.declareTaskTypes(types) else { return }
         throw Problem.tooManyTypes
     }
 
-    private static func declaredTypes(_ headers: HTTPFields) throws(Problem) -> [String] {
+    private static func declaredTaskTypes(in headers: HTTPFields) throws(Problem) -> [String] {
         var types: [String] = []
-        for value in try StructuredField.parseList(.apusDeclared, of: headers) ?? [] {
+        for value in try StructuredField.parseList(header: .apusDeclared, in: headers) ?? [] {
             guard case .text(let type) = value, (1...Limits.nameBytes).contains(type.utf8.count),
                 !type.hasPrefix(TaskSpec.reservedTypePrefix)
             else {
                 throw .malformedHeader(
                     .apusDeclared,
-                    "must list task types of 1 to \(Limits.nameBytes) bytes that do not "
+                    detail: "must list task types of 1 to \(Limits.nameBytes) bytes that do not "
                         + "start with \"\(TaskSpec.reservedTypePrefix)\", as in resize, \"3d view\""
                 )
             }
@@ -35,7 +35,7 @@ extension API {
         }
         guard types.count <= Limits.workerTypes else {
             throw .malformedHeader(
-                .apusDeclared, "must list at most \(Limits.workerTypes) task types, got \(types.count)")
+                .apusDeclared, detail: "must list at most \(Limits.workerTypes) task types, got \(types.count)")
         }
         return types
     }
@@ -47,9 +47,11 @@ extension Problem {
         "the cluster has reached its limit of \(Limits.workerTypes) task types; remove one with "
             + "DELETE /api/task-types/NAME (types are also removed after 30 days without a worker)")
 
-    /// Returns the error message for unknown task types. The message must contain "Apus-Declared". Otherwise, released
-    /// Python clients assume an older node and append different advice.
-    static func unknownTypesMessage(_ types: [String], nearest: String?) -> String {
+    /// Returns the error message for unknown task types. The message must contain "Apus-Declared", because released
+    /// Python clients otherwise assume that the node is older and append different advice.
+    ///
+    /// - Parameter suggestedType: A known type with a similar name, or nil if there is none.
+    static func unknownTypesMessage(_ types: [String], suggestedType: String?) -> String {
         guard !types.contains(TaskSpec.backupType) else {
             return
                 "task type \(TaskSpec.backupType) is only allowed in a schedule; to create a backup now, use GET /api/export"
@@ -57,6 +59,6 @@ extension Problem {
         let names = types.map { quoted($0) }.joined(separator: ", ")
         let advice = "a new type, start a worker for it first or list it in the Apus-Declared header"
         return "unknown task \(types.count == 1 ? "type" : "types") \(names); "
-            + (nearest.map { "did you mean \"\($0)\"? To submit \(advice)" } ?? "to submit \(advice)")
+            + (suggestedType.map { "did you mean \"\($0)\"? To submit \(advice)" } ?? "to submit \(advice)")
     }
 }

@@ -9,37 +9,42 @@ enum TaskTypeChangeParser {
     private static let breakerNames = ["failures", "rest"]
 
     static func parse(_ body: [UInt8]) throws(Problem) -> [TypeField] {
-        try FieldReader.parseSettingsChange(body, names: fieldNames, readField: readField)
+        try FieldReader.parseSettingsChange(body, allowedFieldNames: fieldNames, readField: readField)
     }
 
-    private static func readField(from reader: inout FieldReader, named key: String, _ fieldPointer: String)
+    private static func readField(from reader: inout FieldReader, named key: String, at fieldPointer: String)
         throws(JSONError) -> TypeField?
     {
-        // An invalid value also reads as nil, but the reported error then fails the request.
+        // An invalid value reads as nil, like a reset. That is harmless, because the reader reports an error that fails
+        // the request.
         switch key {
-        case "endpoint": .endpoint(try reader.readURL(fieldPointer))
+        case "endpoint": .endpoint(try reader.readURL(at: fieldPointer))
         case "concurrency_per_node":
-            .concurrency(try reader.readInteger(fieldPointer, in: 1...Int(UInt32.max)).map { UInt32($0) })
-        default: .breaker(try readBreaker(from: &reader, fieldPointer))
+            .concurrency(try reader.readInteger(at: fieldPointer, in: 1...Int(UInt32.max)).map { UInt32($0) })
+        default: .breaker(try readCircuitBreaker(from: &reader, at: fieldPointer))
         }
     }
 
-    private static func readBreaker(from reader: inout FieldReader, _ pointer: String) throws(JSONError) -> TypeSettings
+    private static func readCircuitBreaker(from reader: inout FieldReader, at jsonPointer: String) throws(JSONError)
+        -> TypeSettings
         .Breaker?
     {
-        guard try reader.expectValue(of: .object, pointer, "an object with \"failures\" and \"rest\"") else {
+        guard
+            try reader.validateNextValueKind(
+                .object, at: jsonPointer, describedAs: "an object with \"failures\" and \"rest\"")
+        else {
             return nil
         }
         try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.breakerNames, at: pointer)
+        var members = FieldReader.Members(of: Self.breakerNames, at: jsonPointer)
         var breaker = TypeSettings.Breaker(failures: 5, cooldown: 30_000)
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             if key == "failures" {
-                if let failures = try reader.readInteger(fieldPointer, in: 1...Int(Limits.breakerFailures)) {
+                if let failures = try reader.readInteger(at: fieldPointer, in: 1...Int(Limits.breakerFailures)) {
                     breaker.failures = UInt32(failures)
                 }
-            } else if let cooldown = try reader.readDuration(
-                fieldPointer, upTo: Int(Limits.breakerCooldown / 1000), allowsZero: false)
+            } else if let cooldown = try reader.readSecondsAsMilliseconds(
+                at: fieldPointer, maxSeconds: Int(Limits.breakerCooldown / 1000), allowsZero: false)
             {
                 breaker.cooldown = UInt32(cooldown)
             }

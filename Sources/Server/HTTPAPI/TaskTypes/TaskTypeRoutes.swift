@@ -56,7 +56,7 @@ extension API {
     func handleListTaskTypes(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let reports = await service.taskTypes.taskTypeReports()
-        return jsonResponse(TaskTypesDocument(reports), reserving: 128 * (reports.count + 1))
+        return jsonResponse(TaskTypesDocument(reports), reservingBytes: 128 * (reports.count + 1))
     }
 
     /// Handles `PATCH /api/task-types/{type}`.
@@ -66,7 +66,7 @@ extension API {
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard (1...Limits.nameBytes).contains(name.utf8.count), !name.hasPrefix(TaskSpec.reservedTypePrefix) else {
             throw Problem.invalid(
-                "type",
+                at: "type",
                 "must be 1 to \(Limits.nameBytes) bytes long and must not start with the reserved prefix \"\(TaskSpec.reservedTypePrefix)\""
             )
         }
@@ -116,7 +116,7 @@ extension Schemas {
                     ],
                     "rest": secondsSchema(
                         description: "Seconds that the circuit breaker stays open.",
-                        upTo: Int(Limits.breakerCooldown / 1000)),
+                        maxSeconds: Int(Limits.breakerCooldown / 1000)),
                 ],
             ],
         ],

@@ -2,12 +2,12 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// List filters that the node handling the request applies itself. They need no support from the tasks' owners, so they
-/// also work while some nodes run an older version.
+/// Task list filters that are applied by the node that received the request. The nodes that own the tasks are not
+/// involved, so these filters work even while some nodes run an older version.
 extension API {
-    /// Reads the results of `query` until `keep` has accepted a full page, the list ends, or the scan reaches its
-    /// limit. In the last case the page is short, and its cursor continues the scan.
-    func fetchFilteredPage(of query: TaskQuery, keeping keep: ([TaskSnapshot]) async -> [TaskSnapshot]) async
+    /// Scans the results of `query` until `filter` has returned a full page, the list ends, or the scan limit is
+    /// reached. At the scan limit, the returned page is not full, and its cursor continues the scan.
+    func fetchFilteredPage(of query: TaskQuery, filter: ([TaskSnapshot]) async -> [TaskSnapshot]) async
         -> TaskPage
     {
         var scan = query
@@ -15,7 +15,7 @@ extension API {
         var page = TaskPage(tasks: [], next: nil, missing: [])
         for _ in 0..<APILimits.scannedPages {
             let part = await service.tasks.tasks(matching: scan)
-            page.tasks += await keep(part.tasks)
+            page.tasks += await filter(part.tasks)
             page.missing = Set(page.missing + part.missing).sorted()
             page.next = part.next
             if page.tasks.count > query.limit {
@@ -23,7 +23,7 @@ extension API {
                 page.next = page.tasks.last?.id
             }
             guard page.tasks.count < query.limit, let next = part.next else { return page }
-            // The owners have used up their search budget for one request.
+            // Stop early, because the nodes that own the tasks have scanned as many tasks as one request may.
             if part.searchedUntil != nil { break }
             scan.before = next
         }
@@ -32,7 +32,7 @@ extension API {
     }
 
     /// Returns the tasks that match `query` and that a client can complete or fail now.
-    func tasksAwaitingApproval(_ query: TaskQuery) async -> TaskPage {
+    func tasksAwaitingApproval(matching query: TaskQuery) async -> TaskPage {
         guard query.taskType == nil || query.taskType == TaskSpec.waitType,
             query.statuses.isEmpty || query.statuses.contains(.blocked)
         else { return TaskPage(tasks: [], next: nil, missing: []) }
@@ -44,8 +44,8 @@ extension API {
 }
 
 extension TaskSnapshot {
-    /// Whether a client can complete or fail this task now. Signals, files and the marker of an incomplete workflow are
-    /// also `apus.wait` tasks, but do not await approval.
+    /// Whether a client can complete or fail this task now. False for the `apus.wait` tasks that Apus uses internally
+    /// for signals, files and workflows that await more parts.
     fileprivate var isAwaitingApproval: Bool {
         guard status == .blocked, spec.isExternalWait, !spec.storesValue, !spec.isGate else { return false }
         let needed = min(Int(spec.dependencies.needed ?? .max), parents.count)
@@ -55,7 +55,8 @@ extension TaskSnapshot {
 }
 
 extension APILimits {
-    /// The maximum number of pages that one filtered request scans. `scannedPageSize` is their minimum size.
+    /// The maximum number of pages that one filtered request scans. Each page requests at least `scannedPageSize`
+    /// tasks.
     static let scannedPages = 25
     static let scannedPageSize = 200
 }

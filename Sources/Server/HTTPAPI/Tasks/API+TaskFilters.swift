@@ -13,17 +13,18 @@ extension API {
 
     func parseTaskQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery(
-            queue: try parseNameFilter("queue", parameters), taskType: try parseNameFilter("task_type", parameters))
+            queue: try parseNameFilter(named: "queue", in: parameters),
+            taskType: try parseNameFilter(named: "task_type", in: parameters))
         if let name = parameters["schedule"] {
             guard NodeName.isValid(name) else {
-                throw Problem.invalid("?schedule", "\(nameRule), got \(quoted(name))")
+                throw Problem.invalid(at: "?schedule", "\(nameRule), got \(quoted(name))")
             }
             query.schedule = name
         }
         for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
             guard let status = name == "running" ? TaskStatus.processing : TaskStatus(name: name) else {
-                let names = TaskStatus.filterNames(of: TaskStatus.allCases).joined(separator: ", ")
-                throw Problem.invalid("?status", "must be one or more of \(names), got \(quoted(name))")
+                let names = TaskStatus.statusFilterValues(for: TaskStatus.allCases).joined(separator: ", ")
+                throw Problem.invalid(at: "?status", "must be one or more of \(names), got \(quoted(name))")
             }
             query.statuses.insert(status)
         }
@@ -37,37 +38,45 @@ extension API {
 
     /// Reads the `text`, `in`, `ids`, `waiting`, `workflow` and `group` filters into `query`.
     func readSearchFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
-        func parseParameter<Value>(_ name: String, _ expected: String, _ read: (String) -> Value?) throws(Problem)
+        func parseParameter<Value>(named name: String, expectedFormat: String, using parse: (String) -> Value?)
+            throws(Problem)
             -> Value?
         {
             guard let text = parameters[name] else { return nil }
-            guard let value = read(text) else {
-                throw Problem.invalid("?\(name)", "must be \(expected), got \(quoted(text))")
+            guard let value = parse(text) else {
+                throw Problem.invalid(at: "?\(name)", "must be \(expectedFormat), got \(quoted(text))")
             }
             return value
         }
-        let text = try parseParameter("text", "at most \(Limits.searchedTextBytes) bytes") {
+        let text = try parseParameter(named: "text", expectedFormat: "at most \(Limits.searchedTextBytes) bytes") {
             $0.utf8.count <= Limits.searchedTextBytes ? $0 : nil
         }
         query.text = text == "" ? nil : text
         query.searchesPayloads =
-            try parseParameter("in", "payload") { $0 == "payload" ? query.text != nil : nil } ?? false
+            try parseParameter(named: "in", expectedFormat: "payload") { $0 == "payload" ? query.text != nil : nil }
+            ?? false
         query.ids =
-            try parseParameter("ids", "at most \(Limits.listedIDs) comma-separated task IDs") { text -> [TaskID]? in
+            try parseParameter(named: "ids", expectedFormat: "at most \(Limits.listedIDs) comma-separated task IDs") {
+                text -> [TaskID]? in
                 let parts = text.split(separator: ",", omittingEmptySubsequences: false)
                 let ids = parts.compactMap { TaskID($0) }
                 return ids.count == parts.count && ids.count <= Limits.listedIDs ? ids : nil
             } ?? []
         let reasons = WaitReason.allCases.map(\.name).joined(separator: ", ")
-        query.waiting = try parseParameter("waiting", "one of \(reasons)") { WaitReason(name: $0) }
-        query.workflow = try parseParameter("workflow", "a workflow ID (a UUID)") { TaskID($0) }
-        query.group = try parseParameter("group", "an error group ID (8 hexadecimal digits)") { ErrorGroupID($0) }
+        query.waiting = try parseParameter(named: "waiting", expectedFormat: "one of \(reasons)") {
+            WaitReason(name: $0)
+        }
+        query.workflow = try parseParameter(named: "workflow", expectedFormat: "a workflow ID (a UUID)") { TaskID($0) }
+        query.group = try parseParameter(named: "group", expectedFormat: "an error group ID (8 hexadecimal digits)") {
+            ErrorGroupID($0)
+        }
     }
 
-    /// Returns the value of a queue or task type filter. Throws if the value is too long for any task to match.
-    func parseNameFilter(_ parameter: String, _ parameters: [String: String]) throws(Problem) -> String? {
+    /// Returns the value of a queue or task type filter, or nil if the parameter is absent. Throws if the value is too
+    /// long for any task to match.
+    func parseNameFilter(named parameter: String, in parameters: [String: String]) throws(Problem) -> String? {
         guard let name = parameters[parameter], name.utf8.count > Limits.nameBytes else { return parameters[parameter] }
-        throw Problem.invalid("?\(parameter)", "must be at most \(Limits.nameBytes) bytes, got \(quoted(name))")
+        throw Problem.invalid(at: "?\(parameter)", "must be at most \(Limits.nameBytes) bytes, got \(quoted(name))")
     }
 
     /// Reads the `metadata.KEY=VALUE` filters into `query`, one per key.
@@ -76,56 +85,57 @@ extension API {
             let key = String(name.dropFirst(Self.metadataPrefix.count))
             guard (1...Limits.metadataKeyBytes).contains(key.utf8.count) else {
                 throw Problem.invalid(
-                    "?" + Self.metadataPrefix,
+                    at: "?" + Self.metadataPrefix,
                     "must be followed by a key of 1 to \(Limits.metadataKeyBytes) bytes, as in metadata.customer=7")
             }
             guard value.utf8.count <= Limits.metadataValueBytes else {
-                throw Problem.invalid("?\(name)", "must be at most \(Limits.metadataValueBytes) bytes")
+                throw Problem.invalid(at: "?\(name)", "must be at most \(Limits.metadataValueBytes) bytes")
             }
             query.labels.append(TaskSpec.Label(key: key, value: value))
         }
         guard query.labels.count <= Limits.metadataEntries else {
             throw Problem.invalid(
-                "?" + Self.metadataPrefix, "must not appear more than \(Limits.metadataEntries) times")
+                at: "?" + Self.metadataPrefix, "must not appear more than \(Limits.metadataEntries) times")
         }
     }
 
     /// Reads the range of submission times into `query`.
     func readSubmissionTimeRange(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
-        func parameterNameInRequest(_ name: String, alias: String) throws(Problem) -> String {
+        func parameterNameInRequest(canonicalName name: String, alias: String) throws(Problem) -> String {
             guard parameters[alias] != nil else { return name }
             guard parameters[name] == nil else {
-                throw Problem.invalid("?\(alias)", "is an alias of \(name); set only one of them")
+                throw Problem.invalid(at: "?\(alias)", "is an alias of \(name); set only one of them")
             }
             return alias
         }
         let range = try parseTimeRange(
-            parameters, since: try parameterNameInRequest("since", alias: "created_after"),
-            until: try parameterNameInRequest("until", alias: "created_before"))
+            parameters, startParameter: try parameterNameInRequest(canonicalName: "since", alias: "created_after"),
+            endParameter: try parameterNameInRequest(canonicalName: "until", alias: "created_before"))
         query.since = range.since
         guard let end = range.until else { return }
         let first = TaskID(firstAt: end)
         query.before = min(query.before ?? first, first)
     }
 
-    /// Reads a range that includes its start and excludes its end. Either bound can be absent.
+    /// Parses a time range from two query parameters. The start is inclusive and the end is exclusive. A bound is nil
+    /// if its parameter is absent.
     func parseTimeRange(
-        _ parameters: [String: String], since startName: String = "since", until endName: String = "until"
+        _ parameters: [String: String], startParameter: String = "since", endParameter: String = "until"
     ) throws(Problem) -> (since: Timestamp?, until: Timestamp?) {
-        let start = try parseTimestamp(startName, parameters)
-        let end = try parseTimestamp(endName, parameters)
+        let start = try parseTimestampParameter(named: startParameter, in: parameters)
+        let end = try parseTimestampParameter(named: endParameter, in: parameters)
         if let start, let end, end <= start {
-            throw Problem.invalid("?\(endName)", "must be later than \(startName) (\(start.rfc3339))")
+            throw Problem.invalid(at: "?\(endParameter)", "must be later than \(startParameter) (\(start.rfc3339))")
         }
         return (start, end)
     }
 
-    func parseTimestamp(_ name: String, _ parameters: [String: String]) throws(Problem) -> Timestamp? {
+    func parseTimestampParameter(named name: String, in parameters: [String: String]) throws(Problem) -> Timestamp? {
         guard let text = parameters[name] else { return nil }
         // An unescaped plus sign in the query may have been decoded as a space.
         guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
             throw Problem.invalid(
-                "?\(name)", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
+                at: "?\(name)", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
         }
         return time
     }
@@ -134,11 +144,12 @@ extension API {
     /// filters.
     func parseDeadLetterQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery(
-            statuses: [.failed], queue: try parseNameFilter("queue", parameters),
-            taskType: try parseNameFilter("task_type", parameters))
+            statuses: [.failed], queue: try parseNameFilter(named: "queue", in: parameters),
+            taskType: try parseNameFilter(named: "task_type", in: parameters))
         if let age = parameters["age"] {
             guard let seconds = Double(age), (0...Double(Limits.horizonSeconds)).contains(seconds) else {
-                throw Problem.invalid("?age", "must be from 0 to \(Limits.horizonSeconds) seconds, got \(quoted(age))")
+                throw Problem.invalid(
+                    at: "?age", "must be from 0 to \(Limits.horizonSeconds) seconds, got \(quoted(age))")
             }
             query.age = .milliseconds(Int64((seconds * 1000).rounded()))
         }
@@ -147,7 +158,7 @@ extension API {
         query.endedBefore = range.until
         if let error = parameters["error"] {
             guard error.utf8.count <= Limits.errorFilterBytes else {
-                throw Problem.invalid("?error", "must be at most \(Limits.errorFilterBytes) bytes")
+                throw Problem.invalid(at: "?error", "must be at most \(Limits.errorFilterBytes) bytes")
             }
             query.error = error
         }
@@ -158,23 +169,24 @@ extension API {
 
 extension TaskStatus {
     /// Returns the values that a `status` filter accepts for these statuses.
-    static func filterNames(of statuses: [TaskStatus]) -> [String] {
+    static func statusFilterValues(for statuses: [TaskStatus]) -> [String] {
         statuses.flatMap { $0 == .processing ? ["running", $0.name] : [$0.name] }
     }
 }
 
 extension Operation.Parameter {
-    /// Returns the `since` and `until` parameters. `subject` completes "Only ... at or after this time", as in "tasks
-    /// that finished".
-    static func timeRange(of subject: String) -> [Self] {
+    /// Returns the OpenAPI definitions of the `since` and `until` query parameters.
+    ///
+    /// - Parameter filteredItems: A phrase for the descriptions, such as "tasks that finished".
+    static func timeRangeParameters(describing filteredItems: String) -> [Self] {
         [
-            .query("since", Schemas.time, "Only \(subject) at or after this time."),
-            .query("until", Schemas.time, "Only \(subject) before this time."),
+            .query("since", Schemas.time, "Only \(filteredItems) at or after this time."),
+            .query("until", Schemas.time, "Only \(filteredItems) before this time."),
         ]
     }
 
-    static func submissionTimeRange(of items: String) -> [Self] {
-        timeRange(of: "\(items) submitted") + [
+    static func submissionTimeParameters(describing pluralNoun: String) -> [Self] {
+        timeRangeParameters(describing: "\(pluralNoun) submitted") + [
             .query("created_after", Schemas.time, "Alias of `since`."),
             .query("created_before", Schemas.time, "Alias of `until`."),
         ]

@@ -75,10 +75,10 @@ extension API {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         let payload = try RetryRequestParser.parseTaskPayload(of: request)
-        try await requireWorkflowWithinPatterns(of: id)
+        try await requireTokenAllowsWorkflow(containing: id)
         guard let payload else { return try await applyChange(.retry, toTask: id) }
         try await requireReplaceablePayload(of: id)
-        try await requireCurrentFeatureLevel()
+        try await raiseClusterFeatureLevel()
         return try await applyChange(.retryWithPayloads([NewPayload(ref: "", payload: payload)]), toTask: id)
     }
 
@@ -90,13 +90,13 @@ extension API {
         switch await service.tasks.task(id, wait: nil) {
         case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
             throw Problem.invalid(
-                "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
+                at: "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
         case .found(let task) where task.spec.isWorkflow:
             throw Problem.invalid(
-                "/payload",
+                at: "/payload",
                 "cannot be changed because \(id) is a workflow; set the payloads of its steps with POST /api/workflows/\(id)/retry"
             )
-        case .found(let task): if let problem = await patternViolation(in: task.spec) { throw problem }
+        case .found(let task): if let problem = await tokenRestrictionProblem(for: task.spec) { throw problem }
         case .unavailable(let reason): throw Problem.unavailable(reason)
         case .archived, .unknown, .expired: break
         }
@@ -104,17 +104,19 @@ extension API {
 
     func applyChange(_ change: TaskChange, toTask id: TaskID) async throws -> Response {
         let ended = "task \(id) has finished and is no longer stored on any node; submit it again"
-        let gone = change == .purge ? deadLetterGoneProblem(id) : Problem(.alreadyFinished, ended, id: id)
+        let gone = change == .purge ? deadLetterGoneProblem(for: id) : Problem(.alreadyFinished, ended, id: id)
         switch try await mapLookupErrors(
-            forTask: id, gone: gone, { try await service.tasks.applyChange(change, to: id) })
+            forTask: id, ifNoLongerStored: gone, { try await service.tasks.applyChange(change, to: id) })
         {
-        case .applied(let task?): return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+        case .applied(let task?):
+            return jsonResponse(TaskDocument(task), reservingBytes: 1024 + task.spec.payload.count)
         case .applied(nil): return jsonResponse(PurgedDocument(id: id))
-        case .rejected(let decision, let task): throw taskChangeProblem(for: decision, task, id)
+        case .rejected(let decision, let task): throw taskChangeProblem(for: decision, task: task, taskID: id)
         }
     }
 
-    private func taskChangeProblem(for decision: TaskChangeDecision, _ task: TaskSnapshot?, _ id: TaskID) -> Problem {
+    private func taskChangeProblem(for decision: TaskChangeDecision, task: TaskSnapshot?, taskID id: TaskID) -> Problem
+    {
         let status = task?.status.name ?? "unknown"
         switch decision {
         case .running:
@@ -170,20 +172,27 @@ extension API {
     // MARK: Task history and diagnosis
 
     /// Handles `GET /api/tasks/{id}?at=`, which returns the task as it was at an earlier time.
-    func handleGetTaskAtTime(_ id: TaskID, at text: String, omitsWait: Bool) async throws -> Response {
-        guard omitsWait else { throw Problem.invalid("?wait", "cannot be combined with the \"at\" parameter") }
+    func handleGetTaskAtTime(_ id: TaskID, at timestampText: String, isWaitParameterAbsent: Bool) async throws
+        -> Response
+    {
+        guard isWaitParameterAbsent else {
+            throw Problem.invalid(at: "?wait", "cannot be combined with the \"at\" parameter")
+        }
         // An unescaped plus sign in the query was decoded as a space.
-        guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
+        guard
+            let time = Timestamp(rfc3339: timestampText) ?? Timestamp(rfc3339: timestampText.replacing(" ", with: "+"))
+        else {
             throw Problem.invalid(
-                "?at", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
+                at: "?at", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(timestampText))")
         }
         guard time <= clock() else {
-            throw Problem.invalid("?at", "must not be in the future; the current time is \(clock().rfc3339)")
+            throw Problem.invalid(at: "?at", "must not be in the future; the current time is \(clock().rfc3339)")
         }
         switch try await mapLookupErrors(
-            forTask: id, gone: historyGoneProblem(id), { try await service.tasks.task(id, at: time) })
+            forTask: id, ifNoLongerStored: historyExpiredProblem(for: id),
+            { try await service.tasks.task(id, at: time) })
         {
-        case .found(let task): return jsonResponse(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+        case .found(let task): return jsonResponse(TaskDocument(task), reservingBytes: 1024 + task.spec.payload.count)
         case .notAccepted(let first):
             throw Problem(
                 .notFound, "task \(id) did not exist at that time; it was accepted at \(first.rfc3339)", id: id)
@@ -197,13 +206,13 @@ extension API {
     func handleGetTaskEvents(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
-        let diagnosis = try await mapLookupErrors(forTask: id, gone: historyGoneProblem(id)) {
+        let diagnosis = try await mapLookupErrors(forTask: id, ifNoLongerStored: historyExpiredProblem(for: id)) {
             try await service.tasks.diagnosis(of: id)
         }
-        return jsonResponse(TaskEventsDocument(diagnosis), reserving: 256 + 256 * diagnosis.transitions.count)
+        return jsonResponse(TaskEventsDocument(diagnosis), reservingBytes: 256 + 256 * diagnosis.transitions.count)
     }
 
-    private func historyGoneProblem(_ id: TaskID) -> Problem {
+    private func historyExpiredProblem(for id: TaskID) -> Problem {
         Problem(
             .resultExpired,
             "the history of task \(id) is no longer stored; see /api/tasks/\(id) for its final state",
@@ -219,10 +228,10 @@ extension API {
             // A caller that can read a workflow can also list its steps.
             let mayList = diagnosis.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
             if let token = caller?.token, token.hasPatterns || !mayList {
-                diagnosis.explanation = diagnosis.explanation.redacted(mayList: mayList) { task in
+                diagnosis.explanation = diagnosis.explanation.redacted(mayListTasks: mayList) { task in
                     guard token.hasPatterns else { return true }
-                    return task.type != WorkflowDraft.taskType && token.covers(queue: task.queue)
-                        && token.covers(type: task.type)
+                    return task.type != WorkflowDraft.taskType && token.allowsAccess(toQueue: task.queue)
+                        && token.allowsAccess(toTaskType: task.type)
                 }
             }
             return jsonResponse(TaskExplanationDocument(diagnosis))
@@ -231,8 +240,9 @@ extension API {
             case .archived, .expired:
                 let detail = "The task has finished. See /api/tasks/\(id) for its final state."
                 return jsonResponse(TaskExplanationDocument(id, Explanation(reason: .ended, detail: detail)))
-            case .unknown: throw taskNotFoundProblem(id)
-            // An unreachable owner is itself the explanation that the client requested.
+            case .unknown: throw taskNotFoundProblem(for: id)
+            // Respond with success, because an unreachable owner node is a valid explanation of why the task is not
+            // running.
             case .unavailable(let reason), .unconfirmed(let reason):
                 let detail = "The task's state is unknown: \(reason)."
                 return jsonResponse(TaskExplanationDocument(id, Explanation(reason: .ownerUnreachable, detail: detail)))

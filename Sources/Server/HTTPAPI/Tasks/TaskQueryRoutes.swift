@@ -12,8 +12,10 @@ enum TaskQueryRoutes {
         method: .get, path: "/api/tasks", aliases: ["/tasks"], scope: .read, patternCheck: .filter,
         operation: Operation(
             id: "listTasks", summary: "List tasks across the cluster, newest first, without payloads and results.",
-            parameters: taskFilters(among: TaskStatus.allCases) + [idsParameter, awaitingApprovalParameter]
-                + Operation.Parameter.pagination(of: "Tasks"),
+            parameters: taskFilterParameters(allowedStatuses: TaskStatus.allCases) + [
+                idsParameter, awaitingApprovalParameter,
+            ]
+                + Operation.Parameter.paginationParameters(forListOf: "Tasks"),
             responses: [.init(status: 200, description: "A page of tasks.", schema: "TaskList")],
             problems: [.invalidInput]),
         handler: { try await $0.handleListTasks($1) })
@@ -24,7 +26,7 @@ enum TaskQueryRoutes {
             id: "cancelTasks",
             summary:
                 "Cancel all unfinished tasks that match a filter, newest first. Running tasks are asked to stop.",
-            parameters: taskFilters(among: TaskStatus.allCases.filter { !$0.isFinal }) + [
+            parameters: taskFilterParameters(allowedStatuses: TaskStatus.allCases.filter { !$0.isFinal }) + [
                 .query(
                     "all", ["type": "boolean", "const": true],
                     "Cancel all unfinished tasks. Cannot be combined with a filter."),
@@ -66,11 +68,14 @@ enum TaskQueryRoutes {
             problems: [.notFound, .alreadyFinished, .unavailable]),
         handler: { try await $0.handleCancelTask($1) })
 
-    private static func taskFilters(among statuses: [TaskStatus]) -> [Operation.Parameter] {
+    private static func taskFilterParameters(allowedStatuses: [TaskStatus]) -> [Operation.Parameter] {
         [
             .query(
                 "status",
-                ["type": "array", "items": Schemas.stringEnum(TaskStatus.filterNames(of: statuses)), "minItems": 1],
+                [
+                    "type": "array", "items": Schemas.stringEnum(TaskStatus.statusFilterValues(for: allowedStatuses)),
+                    "minItems": 1,
+                ],
                 "Only tasks with one of these comma-separated statuses. `running` is an alias of `processing`."),
             .query("queue", ["type": "string"], "Only tasks in this queue."),
             .query("task_type", ["type": "string"], "Only tasks of this type."),
@@ -81,7 +86,7 @@ enum TaskQueryRoutes {
                 "Also search task payloads for the value of the `text` parameter."),
             .query("waiting", Schemas.waitReason, "Only tasks that are waiting for this reason."),
             .query("workflow", Schemas.uuid, "Only tasks in this workflow."), .group,
-        ] + Operation.Parameter.submissionTimeRange(of: "tasks")
+        ] + Operation.Parameter.submissionTimeParameters(describing: "tasks")
     }
 
     private static let awaitingApprovalParameter = Operation.Parameter.query(
@@ -113,22 +118,25 @@ extension API {
     func handleGetTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         let query = try request.parseQuery(allowing: ["wait", "at"])
-        if restrictedToken != nil, let parent = try await redactedParentOutcome(id) { return jsonResponse(parent) }
-        if let time = query["at"] {
-            return try await handleGetTaskAtTime(id, at: time, omitsWait: query["wait"] == nil)
+        if restrictedToken != nil, let parent = try await redactedDocument(ofParentTask: id) {
+            return jsonResponse(parent)
         }
-        let wait = try RequestedWait.parse(query: query["wait"], prefer: request.headers[values: .prefer])
-        switch await fetchTaskWithEarlyResponse(id, wait, request) {
+        if let time = query["at"] {
+            return try await handleGetTaskAtTime(id, at: time, isWaitParameterAbsent: query["wait"] == nil)
+        }
+        let wait = try RequestedWait.parse(
+            waitParameter: query["wait"], preferHeaders: request.headers[values: .prefer])
+        switch await fetchTaskAllowingEarlyResponse(id, wait: wait, for: request) {
         case .found(let task):
             var headers: HTTPFields = [:]
-            wait?.addPreferenceApplied(to: &headers)
+            wait?.addPreferenceAppliedHeader(to: &headers)
             let document = TaskDocument(task, callbackStatus: await callbackStatus(of: task)?.name)
-            return jsonResponse(document, headers: headers, reserving: estimatedDocumentSize(of: task))
+            return jsonResponse(document, headers: headers, reservingBytes: estimatedDocumentSize(of: task))
         case .archived(let document):
             var headers: HTTPFields = [:]
-            wait?.addPreferenceApplied(to: &headers)
-            return try archivedDocumentResponse(document, id, headers)
-        case .unknown: throw taskNotFoundProblem(id)
+            wait?.addPreferenceAppliedHeader(to: &headers)
+            return try archivedDocumentResponse(document, taskID: id, headers: headers)
+        case .unknown: throw taskNotFoundProblem(for: id)
         case .expired:
             throw Problem(
                 .resultExpired,
@@ -147,19 +155,20 @@ extension API {
         return delivery.status
     }
 
-    /// Fetches a task like `fetchTask`, but lets the response start early during a long wait, once the task is known to
-    /// exist.
-    private func fetchTaskWithEarlyResponse(_ id: TaskID, _ wait: RequestedWait?, _ request: APIRequest) async
+    /// Fetches a task, optionally waiting for it to finish. During a long wait, the HTTP response may start early, once
+    /// the task is known to exist.
+    private func fetchTaskAllowingEarlyResponse(_ id: TaskID, wait: RequestedWait?, for request: APIRequest) async
         -> TaskLookup
     {
-        // The first lookup ends before the connection's first keep-alive, which needs the early response.
+        // End the first lookup before the connection's first keep-alive is due, because a keep-alive can be sent only
+        // after the early response is prepared.
         let first = keepAliveInterval * 2 / 3
-        guard var wait, wait.duration > first else { return await fetchTask(id, wait, request) }
+        guard var wait, wait.duration > first else { return await fetchTask(id, wait: wait, for: request) }
         let remainingWait = wait.duration - first
         var headers: HTTPFields = [:]
-        wait.addPreferenceApplied(to: &headers)
+        wait.addPreferenceAppliedHeader(to: &headers)
         wait.duration = first
-        let lookup = await fetchTask(id, wait, request)
+        let lookup = await fetchTask(id, wait: wait, for: request)
         switch lookup {
         case .found(let task) where !task.status.isFinal:
             request.allowEarlyResponse(with: jsonResponse(TaskDocument(task, isSummary: true), headers: headers))
@@ -168,33 +177,35 @@ extension API {
         }
         guard !request.client.hasLeft else { return lookup }
         wait.duration = remainingWait
-        return await fetchTask(id, wait, request)
+        return await fetchTask(id, wait: wait, for: request)
     }
 
-    func fetchTask(_ id: TaskID, _ wait: RequestedWait?, _ request: APIRequest) async -> TaskLookup {
-        // Twice the size is reserved: for the result itself, and for the document that contains it.
-        let hasCapacity = { @Sendable [client = request.client] bytes in await client.reserveResponseBytes(2 * bytes) }
-        guard let wait else { return await service.tasks.task(id, wait: nil, hasCapacity: hasCapacity) }
+    func fetchTask(_ id: TaskID, wait: RequestedWait?, for request: APIRequest) async -> TaskLookup {
+        // Reserve twice the result's size: once for the result itself, and once for the JSON document that contains it.
+        let hasCapacity = { @Sendable [client = request.client] bytes in await client.tryReserveResponseBytes(2 * bytes)
+        }
+        guard let wait else { return await service.tasks.task(id, wait: nil, hasCapacityForBytes: hasCapacity) }
         let lookup = await runUntilClientDisconnects(request.client) { [service] in
-            await service.tasks.task(id, wait: wait.duration, hasCapacity: hasCapacity)
+            await service.tasks.task(id, wait: wait.duration, hasCapacityForBytes: hasCapacity)
         }
         return authorizationProblem(for: .task).map { .unavailable($0.document.detail) } ?? lookup
     }
 
-    /// Returns a response with a document from the registry. The document is validated first, because the registry is
-    /// not trusted to hold valid JSON.
-    func archivedDocumentResponse(_ document: [UInt8], _ id: TaskID, _ headers: HTTPFields) throws(Problem) -> Response
+    /// Returns a response with a task or workflow document that was read from Redis. The document is validated first,
+    /// because Redis is not trusted to hold valid JSON.
+    func archivedDocumentResponse(_ document: [UInt8], taskID id: TaskID, headers: HTTPFields) throws(Problem)
+        -> Response
     {
         do {
             var parser = JSONPullParser(document, maximumDepth: 4 * Limits.jsonDepth)
             try parser.skipValue()
-            try parser.expectEndOfInput()
+            try parser.requireEndOfInput()
         } catch {
             logger.error(
                 "task record in Redis is not valid JSON", metadata: ["task": "\(id)", "offset": "\(error.offset)"])
             throw Problem(.internalError, "the record of task \(id) in Redis is corrupt", id: id)
         }
-        return jsonResponse(RawJSON(document), headers: headers, reserving: document.count)
+        return jsonResponse(RawJSON(document), headers: headers, reservingBytes: document.count)
     }
 
     /// Returns the approximate size of the task's JSON document, in bytes.
@@ -208,45 +219,46 @@ extension API {
             allowing: Self.taskFilters + ["in", "ids", "awaiting_approval", "limit", "cursor"],
             orPrefix: Self.metadataPrefix)
         let query = try parseTaskQuery(parameters)
-        let onlyApprovals = try parseFlag("awaiting_approval", parameters)
-        let page = onlyApprovals ? await tasksAwaitingApproval(query) : await service.tasks.tasks(matching: query)
-        return jsonResponse(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
+        let onlyApprovals = try parseBooleanParameter(named: "awaiting_approval", in: parameters)
+        let page =
+            onlyApprovals ? await tasksAwaitingApproval(matching: query) : await service.tasks.tasks(matching: query)
+        return jsonResponse(TaskListDocument(page), reservingBytes: 256 + 1024 * page.tasks.count)
     }
 
     /// Handles `DELETE /api/tasks`.
     func handleCancelTasks(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(
             allowing: Self.taskFilters + ["in", "cursor", "all", "dry_run"], orPrefix: Self.metadataPrefix)
-        let isAll = try parseFlag("all", parameters)
+        let isAll = try parseBooleanParameter(named: "all", in: parameters)
         let isFiltered = parameters.keys.contains { Self.taskFilters.contains($0) || $0.hasPrefix(Self.metadataPrefix) }
-        if isAll, isFiltered { throw Problem.invalid("?all", "cannot be combined with a filter") }
+        if isAll, isFiltered { throw Problem.invalid(at: "?all", "cannot be combined with a filter") }
         guard isAll || isFiltered else {
             throw Problem.invalid(
-                "?all",
+                at: "?all",
                 "must be true to cancel all unfinished tasks; otherwise filter by \(Self.taskFilters.joined(separator: ", "))"
             )
         }
         // An empty search string would match every task.
         guard parameters["text"] != "" else {
-            throw Problem.invalid("?text", "must not be empty; use all=true to cancel all unfinished tasks")
+            throw Problem.invalid(at: "?text", "must not be empty; use all=true to cancel all unfinished tasks")
         }
         var query = try parseTaskQuery(parameters)
         if let status = query.statuses.first(where: \.isFinal) {
             throw Problem.invalid(
-                "?status", "cannot include \(status.name), because only unfinished tasks can be cancelled")
+                at: "?status", "cannot include \(status.name), because only unfinished tasks can be cancelled")
         }
-        let isDryRun = try parseFlag("dry_run", parameters)
-        // Counting is fast, and a dry run needs a single response, because partial results from several nodes could
+        let isDryRun = try parseBooleanParameter(named: "dry_run", in: parameters)
+        // A dry run scans without a limit. Counting is fast, and counts that are split over several responses could
         // overlap.
         if isDryRun { query.scanLimit = nil }
         return jsonResponse(
             CancelledDocument(await service.tasks.cancelAll(query, isDryRun: isDryRun), isDryRun: isDryRun))
     }
 
-    func parseFlag(_ name: String, _ parameters: [String: String]) throws(Problem) -> Bool {
+    func parseBooleanParameter(named name: String, in parameters: [String: String]) throws(Problem) -> Bool {
         guard let text = parameters[name] else { return false }
         guard text == "true" else {
-            throw Problem.invalid("?\(name)", "must be true or omitted, got \(quoted(text))")
+            throw Problem.invalid(at: "?\(name)", "must be true or omitted, got \(quoted(text))")
         }
         return true
     }
@@ -255,13 +267,14 @@ extension API {
         if let limit = parameters["limit"] {
             guard let limit = Int(limit), (1...Limits.pageTasks).contains(limit) else {
                 throw Problem.invalid(
-                    "?limit", "must be an integer from 1 to \(Limits.pageTasks), got \(quoted(limit))")
+                    at: "?limit", "must be an integer from 1 to \(Limits.pageTasks), got \(quoted(limit))")
             }
             query.limit = limit
         }
         if let cursor = parameters["cursor"] {
             guard let id = TaskID(cursor) else {
-                throw Problem.invalid("?cursor", "must be the next_cursor of a previous page, got \(quoted(cursor))")
+                throw Problem.invalid(
+                    at: "?cursor", "must be the next_cursor of a previous page, got \(quoted(cursor))")
             }
             query.before = id
         }
@@ -270,12 +283,13 @@ extension API {
     /// Handles `DELETE /api/tasks/{id}`.
     func handleCancelTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
-        try await requireWorkflowWithinPatterns(of: id)
+        try await requireTokenAllowsWorkflow(containing: id)
         let gone = Problem(.alreadyFinished, "task \(id) has already finished and cannot be cancelled", id: id)
-        switch try await mapLookupErrors(forTask: id, gone: gone, { try await service.tasks.cancel(id) }) {
-        case .cancelled(let task): return jsonResponse(TaskDocument(task), reserving: estimatedDocumentSize(of: task))
+        switch try await mapLookupErrors(forTask: id, ifNoLongerStored: gone, { try await service.tasks.cancel(id) }) {
+        case .cancelled(let task):
+            return jsonResponse(TaskDocument(task), reservingBytes: estimatedDocumentSize(of: task))
         case .requested(let task):
-            return jsonResponse(TaskDocument(task), status: .accepted, reserving: estimatedDocumentSize(of: task))
+            return jsonResponse(TaskDocument(task), status: .accepted, reservingBytes: estimatedDocumentSize(of: task))
         case .finished(let task):
             throw Problem(
                 .alreadyFinished,

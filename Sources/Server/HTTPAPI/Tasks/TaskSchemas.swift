@@ -6,9 +6,11 @@ import ApusTaskLedger
 
 extension Schemas {
     static let taskSchemas: [String: JSONValue] = [
-        "Submission": submission(),
-        "Batch": ["type": "array", "maxItems": .integer(Int64(Limits.batchTasks)), "items": reference("Submission")],
-        "Accepted": accepted, "Submitted": ["anyOf": [reference("Accepted"), reference("Task")]],
+        "Submission": submissionSchema(),
+        "Batch": [
+            "type": "array", "maxItems": .integer(Int64(Limits.batchTasks)), "items": reference(toSchema: "Submission"),
+        ],
+        "Accepted": accepted, "Submitted": ["anyOf": [reference(toSchema: "Accepted"), reference(toSchema: "Task")]],
         "BatchResult": batchResult, "Task": task, "TaskSummary": taskSummary, "TaskList": taskList, "Change": change,
         "Events": TaskEventsDocument.objectSchema, "Why": TaskExplanationDocument.objectSchema,
         "Cancelled": CancelledDocument.objectSchema,
@@ -16,7 +18,9 @@ extension Schemas {
 
     /// Returns the schema of a submission, limited to the fields that `context` allows. A nil context means a
     /// standalone task.
-    static func submission(in context: TaskField.Context? = nil, with members: [String: JSONValue] = [:]) -> JSONValue {
+    static func submissionSchema(in context: TaskField.Context? = nil, extraProperties: [String: JSONValue] = [:])
+        -> JSONValue
+    {
         var properties: [String: JSONValue] = [:]
         for field in TaskField.allCases where context.map(field.isAllowed) ?? true {
             properties[field.rawValue] = requestSchema(for: field)
@@ -27,7 +31,7 @@ extension Schemas {
         return [
             "type": "object", "additionalProperties": false,
             "oneOf": [["required": ["task_type"]], ["required": ["name"]], ["required": ["type"]]],
-            "properties": .object(properties.merging(members) { $1 }),
+            "properties": .object(properties.merging(extraProperties) { $1 }),
         ]
     }
 

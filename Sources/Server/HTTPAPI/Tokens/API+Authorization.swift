@@ -3,7 +3,7 @@ import ApusWebServer
 import HTTPTypes
 import Logging
 
-/// The path of every request to its handler: authentication, authorization and audit logging.
+/// The steps that every request passes on the way to its handler: authentication, authorization and audit logging.
 extension API {
     func authorizeAndDispatch(_ request: APIRequest, to route: Route) async throws -> Response {
         var caller: Caller?
@@ -15,22 +15,24 @@ extension API {
                 api.caller = caller
                 response = try await api.dispatchAuthenticated(request, to: route, for: caller, using: authenticator)
             } else {
-                response = try await route.invokeHandler(self, request)
+                response = try await route.invokeHandlerRecordingMetrics(api: self, request: request)
             }
-            // The token is checked again, because the result of a read can still be withheld. A change must be
-            // acknowledged, so routes that wait recheck the token themselves.
-            if route.method == .get, let problem = authenticator?.authorizationProblem(for: caller, route.scope) {
+            // Check the token again after a GET, so that a token revoked in the meantime receives no data. Other
+            // methods may already have made a change that must be acknowledged, so those that wait recheck the token
+            // themselves.
+            if route.method == .get, let problem = authenticator?.authorizationProblem(for: caller, scope: route.scope)
+            {
                 throw problem
             }
             if route.isAudited, !request.isDryRun(of: route) {
-                writeAuditLog(route, request, of: caller, status: response.status.code)
+                writeAuditLog(route: route, request: request, caller: caller, statusCode: response.status.code)
             }
             return response
         } catch let problem as Problem {
-            let isRejection = requestMetrics.countIfRejection(problem.document.status)
+            let isRejection = requestMetrics.countIfAuthOrRateLimitRejection(statusCode: problem.document.status)
             if isRejection ? authenticator?.mayLogRejection() == true : route.isAudited && !request.isDryRun(of: route)
             {
-                writeAuditLog(route, request, of: caller, status: problem.document.status)
+                writeAuditLog(route: route, request: request, caller: caller, statusCode: problem.document.status)
             }
             throw problem
         }
@@ -40,14 +42,16 @@ extension API {
         _ request: APIRequest, to route: Route, for caller: Caller, using authenticator: TokenAuthenticator
     ) async throws -> Response {
         try authenticator.authorize(caller, for: route.scope)
-        try await enforceTokenPatterns(for: route, request)
-        guard route.mayLongPoll(for: request) else { return try await route.invokeHandler(self, request) }
+        try await enforceTokenPatterns(for: route, request: request)
+        guard route.mayLongPoll(for: request) else {
+            return try await route.invokeHandlerRecordingMetrics(api: self, request: request)
+        }
         try authenticator.longPolls.registerPoll(request.client, of: caller) {
             authenticator.invalidTokenProblem(for: $0) != nil
         }
         defer { authenticator.longPolls.unregisterPoll(request.client, of: caller) }
         do {
-            return try await route.invokeHandler(self, request)
+            return try await route.invokeHandlerRecordingMetrics(api: self, request: request)
         } catch let problem as Problem {
             throw authenticator.invalidTokenProblem(for: caller) ?? problem
         }
@@ -55,14 +59,16 @@ extension API {
 
     /// Returns the error to send if the current caller may no longer use routes of this scope. Nil if the caller is
     /// still authorized.
-    func authorizationProblem(for scope: Scope) -> Problem? { authenticator?.authorizationProblem(for: caller, scope) }
+    func authorizationProblem(for scope: Scope) -> Problem? {
+        authenticator?.authorizationProblem(for: caller, scope: scope)
+    }
 
     /// Logs an `audit` line with the caller, operation, resource and status. The line never contains a body, query or
     /// token.
-    private func writeAuditLog(_ route: Route, _ request: APIRequest, of caller: Caller?, status: Int) {
+    private func writeAuditLog(route: Route, request: APIRequest, caller: Caller?, statusCode: Int) {
         var metadata: Logger.Metadata = [
             "who": "\(caller?.token.name ?? "-")", "from": "\(request.client.host ?? "-")",
-            "what": "\(route.operation.id)", "outcome": "\(status)",
+            "what": "\(route.operation.id)", "outcome": "\(statusCode)",
         ]
         // The value is redacted if it looks like a token, because users sometimes paste a token instead of its name.
         let resource = request.pathParameter.contains(Caller.prefix) ? "***" : request.pathParameter
@@ -72,7 +78,7 @@ extension API {
 }
 
 extension Route {
-    /// Whether requests to this route are audited, which applies to all administrative changes.
+    /// Whether requests to this route are written to the audit log. True for all administrative changes.
     fileprivate var isAudited: Bool { scope == .admin && method != .get }
 }
 

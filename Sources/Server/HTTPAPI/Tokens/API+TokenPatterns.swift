@@ -6,74 +6,77 @@ import ApusViews
 import Foundation
 import Synchronization
 
-/// Enforces a token's queue and task type patterns. A task outside the patterns appears not to exist.
+/// Enforces the patterns that restrict an API token to certain queues and task types. To a restricted token, any other
+/// task appears not to exist.
 ///
 /// Restricted tokens cannot use workflows or pub/sub messages, because those create further tasks that would bypass the
 /// patterns.
 extension API {
-    /// The caller's token if it has queue or task type patterns, otherwise nil.
+    /// The caller's API token if it is restricted to certain queues or task types, otherwise nil.
     var restrictedToken: APITokenSettings? {
         guard let caller, caller.token.hasPatterns else { return nil }
         return caller.token
     }
 
     /// Applies the route's `PatternCheck` before its handler is called.
-    func enforceTokenPatterns(for route: Route, _ request: APIRequest) async throws(Problem) {
+    func enforceTokenPatterns(for route: Route, request: APIRequest) async throws(Problem) {
         guard let token = restrictedToken else { return }
         switch route.patternCheck {
         case .inHandler: break
         case .reject:
             if route.scope == .watch || route.scope == .any { break }
-            throw .tokenRestricted(token, "this route requires a token with access to all queues and task types")
-        case .task: try await requireWithinPatterns(try taskID(from: request))
-        case .lease: if let lease = WorkerLease(request.pathParameter) { try await requireWithinPatterns([lease]) }
-        case .filter: try requireWithinPatterns(filter: try request.parseQuery(allowing: [], orPrefix: ""))
+            throw .tokenRestricted(
+                token, reason: "this route requires a token with access to all queues and task types")
+        case .task: try await requireTokenAllows(try taskID(from: request))
+        case .lease: if let lease = WorkerLease(request.pathParameter) { try await requireTokenAllows([lease]) }
+        case .filter: try requireTokenAllows(queryFilters: try request.parseQuery(allowing: [], orPrefix: ""))
         }
     }
 
-    func requireWithinPatterns(filter query: [String: String]) throws(Problem) {
+    func requireTokenAllows(queryFilters query: [String: String]) throws(Problem) {
         guard let token = restrictedToken else { return }
-        guard query["queue"].map(token.covers(queue:)) ?? token.queues.isEmpty else {
-            throw .tokenRestricted(token, "set ?queue to a queue that the token allows")
+        guard query["queue"].map(token.allowsAccess(toQueue:)) ?? token.queues.isEmpty else {
+            throw .tokenRestricted(token, reason: "set ?queue to a queue that the token allows")
         }
-        guard query["task_type"].map(token.covers(type:)) ?? token.types.isEmpty else {
-            throw .tokenRestricted(token, "set ?task_type to a task type that the token allows")
+        guard query["task_type"].map(token.allowsAccess(toTaskType:)) ?? token.types.isEmpty else {
+            throw .tokenRestricted(token, reason: "set ?task_type to a task type that the token allows")
         }
     }
 
-    func requireWithinPatterns(_ id: TaskID) async throws(Problem) {
-        guard try await isWithinPatterns(id) != false else { throw taskNotFoundProblem(id) }
+    func requireTokenAllows(_ id: TaskID) async throws(Problem) {
+        guard try await isTaskAllowedByToken(id) != false else { throw taskNotFoundProblem(for: id) }
     }
 
-    /// Returns the outcome, without the input, of a task outside the caller's patterns, provided that a task within the
-    /// patterns depends on it. A worker needs this for a parent's result that is too large for the lease.
+    /// Returns the outcome of a task that the caller's token cannot access, with the task's input removed. This is
+    /// allowed only if an accessible task depends on that task; otherwise the method throws. A worker needs this access
+    /// when a dependency's result is too large to be sent with the lease.
     ///
-    /// - Returns: Nil if the caller may read the whole task.
-    func redactedParentOutcome(_ id: TaskID) async throws(Problem) -> TaskDocument? {
-        guard let token = restrictedToken, try await isWithinPatterns(id) == false else { return nil }
+    /// - Returns: Nil if the token may read the whole task.
+    func redactedDocument(ofParentTask id: TaskID) async throws(Problem) -> TaskDocument? {
+        guard let token = restrictedToken, try await isTaskAllowedByToken(id) == false else { return nil }
         var document: TaskDocument?
-        var isParent = authenticator?.recentLeases.containsChild(of: id, for: token) == true
+        var isParent = authenticator?.recentLeases.containsDependent(of: id, allowedBy: token) == true
         switch await service.tasks.task(id, wait: nil) {
         case .found(let task):
             document = TaskDocument(task)
-            // The lease may have come from another node.
+            // The dependent task may have been leased through another node, so search the workflow's steps for it.
             if !isParent, let root = task.spec.workflow?.workflow,
-                // Dropped: without the workflow, the caller gets 404 as for any other task.
+                // Dropped: the workflow lookup error. Access is then denied with 404, which is the safe default.
                 let steps = try? await service.workflows.workflow(root).tasks
             {
                 isParent = steps.contains { child in
-                    token.covers(queue: child.spec.queue) && token.covers(type: child.spec.type)
+                    token.allowsAccess(toQueue: child.spec.queue) && token.allowsAccess(toTaskType: child.spec.type)
                         && (child.spec.dependencies.parents.contains(id)
                             || child.spec.join.map { $0.group == nil || $0.group == task.spec.group } == true)
                 }
             }
-        // Dropped: a record that is not a task document cannot be a parent.
+        // Dropped: the decoding error. A record that is not a task document gets 404 below.
         case .archived(let bytes): document = try? JSONDecoder().decode(TaskDocument.self, from: Data(bytes))
         case .unavailable(let reason): throw .unavailable(reason)
         case .unknown, .expired: break
         }
         guard isParent, let document, document.status == TaskStatus.completed.name else {
-            throw taskNotFoundProblem(id)
+            throw taskNotFoundProblem(for: id)
         }
         var outcome = document
         outcome.payload = RawJSON(Array("null".utf8))
@@ -82,9 +85,9 @@ extension API {
         return outcome
     }
 
-    /// Throws unless all tasks of a step's workflow are within the caller's patterns, because retrying, cancelling or
-    /// failing a step affects the whole workflow.
-    func requireWorkflowWithinPatterns(of id: TaskID) async throws(Problem) {
+    /// Throws unless the caller's token may access every task in the workflow that contains this step. Retrying,
+    /// cancelling or failing one step affects the whole workflow.
+    func requireTokenAllowsWorkflow(containing id: TaskID) async throws(Problem) {
         guard let token = restrictedToken else { return }
         do throws(TaskLookupError) {
             let task = try await service.tasks.task(id, wait: nil).requireSnapshot()
@@ -94,9 +97,10 @@ extension API {
             let followUps =
                 specs.compactMap(\.workflow?.compensation) + (workflow.root.spec.plan?.callbacks.map(\.followUp) ?? [])
             let targets = specs.map { ($0.queue, $0.type) } + followUps.map { ($0.queue, $0.type) }
-            // Groups are only sampled here and an outer workflow is unknown, so neither can be checked.
+            // Deny access to a workflow with step groups or an outer workflow, because the snapshot does not list all
+            // of their tasks.
             if workflow.root.groups.isEmpty, workflow.root.spec.startingTask == nil,
-                targets.allSatisfy({ token.covers(queue: $0) && token.covers(type: $1) })
+                targets.allSatisfy({ token.allowsAccess(toQueue: $0) && token.allowsAccess(toTaskType: $1) })
             {
                 return
             }
@@ -106,53 +110,53 @@ extension API {
             case .unavailable(let reason), .unconfirmed(let reason): throw .unavailable(reason)
             }
         }
-        throw .tokenRestricted(token, "this request could affect other steps of the task's workflow")
+        throw .tokenRestricted(token, reason: "this request could affect other steps of the task's workflow")
     }
 
-    /// Throws if the task of any lease is outside the caller's patterns. Tasks that this node leased recently are
+    /// Throws unless the caller's token may access the task of every lease. Tasks that this node leased recently are
     /// checked without a lookup.
-    func requireWithinPatterns(_ leases: @autoclosure () -> [WorkerLease]) async throws(Problem) {
+    func requireTokenAllows(_ leases: @autoclosure () -> [WorkerLease]) async throws(Problem) {
         guard let token = restrictedToken else { return }
-        for id in leases().map(\.attempt.id) where authenticator?.recentLeases.contains(id, for: token) != true {
-            try await requireWithinPatterns(id)
+        for id in leases().map(\.attempt.id) where authenticator?.recentLeases.contains(id, allowedBy: token) != true {
+            try await requireTokenAllows(id)
         }
     }
 
-    /// Returns whether the task is within the caller's patterns. Nil if no node has the task, in which case no route
-    /// can reveal anything about it.
-    private func isWithinPatterns(_ id: TaskID) async throws(Problem) -> Bool? {
+    /// Returns whether the caller's token may access the task. Nil if no node has the task, so that there is nothing to
+    /// protect.
+    private func isTaskAllowedByToken(_ id: TaskID) async throws(Problem) -> Bool? {
         guard let token = restrictedToken else { return true }
         let target: (queue: String, type: String)
         switch await service.tasks.task(id, wait: nil) {
         case .found(let task): target = (task.spec.queue, task.spec.type)
         case .archived(let document):
-            // Dropped: a record that is not a task document is a workflow or corrupt, and matches no pattern.
+            // Dropped: the decoding error. The record is a workflow or is corrupt, so denying access is correct.
             guard let task = try? JSONDecoder().decode(TaskDocument.self, from: Data(document)) else { return false }
             target = (task.queue, task.taskType)
         case .unknown, .expired: return nil
         case .unavailable(let reason): throw .unavailable(reason)
         }
-        return target.type != WorkflowDraft.taskType && token.covers(queue: target.queue)
-            && token.covers(type: target.type)
+        return target.type != WorkflowDraft.taskType && token.allowsAccess(toQueue: target.queue)
+            && token.allowsAccess(toTaskType: target.type)
     }
 
-    /// Returns the error to send if the caller's patterns forbid this submission, or nil if it is allowed. Dependencies
-    /// are checked too, because a task receives their results.
-    func patternViolation(in spec: TaskSpec) async -> Problem? {
+    /// Returns the error to send if the caller's token restrictions forbid this submission, or nil if it is allowed.
+    /// The token must also allow the task's dependencies, because the task receives their results.
+    func tokenRestrictionProblem(for spec: TaskSpec) async -> Problem? {
         guard let token = restrictedToken else { return nil }
-        guard token.covers(queue: spec.queue) else {
-            return .tokenRestricted(token, "this task is in queue \(quoted(spec.queue))")
+        guard token.allowsAccess(toQueue: spec.queue) else {
+            return .tokenRestricted(token, reason: "this task is in queue \(quoted(spec.queue))")
         }
-        guard token.covers(type: spec.type) else {
-            return .tokenRestricted(token, "this task has type \(quoted(spec.type))")
+        guard token.allowsAccess(toTaskType: spec.type) else {
+            return .tokenRestricted(token, reason: "this task has type \(quoted(spec.type))")
         }
         guard spec.type != TaskSpec.nestedType, spec.signals.isEmpty else {
-            return .tokenRestricted(token, "workflows and signals require an unrestricted token")
+            return .tokenRestricted(token, reason: "workflows and signals require an unrestricted token")
         }
         var hidden: [Int] = []
         for (position, parent) in spec.dependencies.parents.enumerated() {
             do throws(Problem) {
-                if try await isWithinPatterns(parent) == false { hidden.append(position) }
+                if try await isTaskAllowedByToken(parent) == false { hidden.append(position) }
             } catch {
                 return error
             }
@@ -160,8 +164,8 @@ extension API {
         return hidden.isEmpty ? nil : submissionProblem(for: .unknownParents(hidden), taskType: spec.type)
     }
 
-    /// Replaces each wait for a signal or an inaccessible task with a permanent failure, because the next attempt would
-    /// receive the awaited results. The other outcomes are unaffected.
+    /// Replaces an outcome with a permanent failure if it suspends the task to wait for a signal, or for a task that
+    /// the caller's token cannot access. The next attempt would otherwise receive results that the token may not read.
     func replacingForbiddenWaitsWithFailures(_ outcomes: [LeaseParser.Outcome]) async throws(Problem) -> [LeaseParser
         .Outcome]
     {
@@ -170,9 +174,9 @@ extension API {
         for (target, entry) in outcomes.enumerated() {
             guard case .suspended(let suspension) = entry.outcome else { continue }
             for awaited in suspension.awaited {
-                if awaited.signal == nil, try await isWithinPatterns(awaited.id) == true { continue }
+                if awaited.signal == nil, try await isTaskAllowedByToken(awaited.id) == true { continue }
                 let problem = Problem.tokenRestricted(
-                    token, "the task tried to wait for a signal or another task that the token cannot access")
+                    token, reason: "the task tried to wait for a signal or another task that the token cannot access")
                 checked[target].outcome = .failed(
                     TaskFailure(type: "cannot_wait", message: problem.document.detail, isRetryable: false))
                 break
@@ -181,23 +185,24 @@ extension API {
         return checked
     }
 
-    func requireWithinPatterns(types: [String]) throws(Problem) {
-        guard let token = restrictedToken, let type = types.first(where: { !token.covers(type: $0) }) else { return }
-        throw .tokenRestricted(token, "it cannot use task type \(quoted(type))")
+    func requireTokenAllows(taskTypes: [String]) throws(Problem) {
+        guard let token = restrictedToken, let type = taskTypes.first(where: { !token.allowsAccess(toTaskType: $0) })
+        else { return }
+        throw .tokenRestricted(token, reason: "it cannot use task type \(quoted(type))")
     }
 
-    func requireWithinPatterns(_ leaseRequest: LeaseRequest) throws(Problem) {
+    func requireTokenAllows(_ leaseRequest: LeaseRequest) throws(Problem) {
         guard let token = restrictedToken else { return }
-        try requireWithinPatterns(types: leaseRequest.taskTypes)
-        if let queue = leaseRequest.queues.first(where: { !token.covers(queue: $0) }) {
-            throw .tokenRestricted(token, "it cannot use queue \(quoted(queue))")
+        try requireTokenAllows(taskTypes: leaseRequest.taskTypes)
+        if let queue = leaseRequest.queues.first(where: { !token.allowsAccess(toQueue: $0) }) {
+            throw .tokenRestricted(token, reason: "it cannot use queue \(quoted(queue))")
         }
         guard leaseRequest.limit > 0 else { return }
         guard !leaseRequest.queues.isEmpty || token.queues.isEmpty else {
-            throw .tokenRestricted(token, "the worker must list its queues instead of requesting all of them")
+            throw .tokenRestricted(token, reason: "the worker must list its queues instead of requesting all of them")
         }
         guard !leaseRequest.taskTypes.isEmpty || token.types.isEmpty else {
-            throw .tokenRestricted(token, "the worker must list its task types")
+            throw .tokenRestricted(token, reason: "the worker must list its task types")
         }
     }
 }
@@ -207,13 +212,14 @@ extension API {
 final class RecentLeases: Sendable {
     private struct Key: Hashable {
         var id: TaskID
-        /// If true, the entry holds the queue and type of a leased task that depends on the task `id`.
+        /// If false, the entry describes the leased task `id`. If true, the entry describes a leased task that depends
+        /// on the task `id`.
         var isParent = false
     }
     private typealias Targets = [Key: (queue: String, type: String)]
 
     /// Two generations of entries. When the newer generation is full, it replaces the older generation.
-    private let targets = Mutex<(newer: Targets, older: Targets)>(([:], [:]))  // Bound: twice `Limits.recentLeaseEntries`.
+    private let targets = Mutex<(newer: Targets, older: Targets)>(([:], [:]))  // Bound: about twice `Limits.recentLeaseEntries` entries.
 
     func recordLeases(_ tasks: [LeasedTask]) {
         targets.withLock { targets in
@@ -228,22 +234,22 @@ final class RecentLeases: Sendable {
         }
     }
 
-    func contains(_ id: TaskID, for token: APITokenSettings) -> Bool { contains(Key(id: id), for: token) }
+    func contains(_ id: TaskID, allowedBy token: APITokenSettings) -> Bool { contains(Key(id: id), allowedBy: token) }
 
-    /// Returns whether a recently leased task within the token's patterns depends on task `id`, and was leased without
-    /// that task's result.
-    func containsChild(of id: TaskID, for token: APITokenSettings) -> Bool {
-        contains(Key(id: id, isParent: true), for: token)
+    /// Returns whether a task that depends on task `id` was recently leased without the result of `id`, and `token` may
+    /// access that dependent task.
+    func containsDependent(of id: TaskID, allowedBy token: APITokenSettings) -> Bool {
+        contains(Key(id: id, isParent: true), allowedBy: token)
     }
 
-    private func contains(_ key: Key, for token: APITokenSettings) -> Bool {
+    private func contains(_ key: Key, allowedBy token: APITokenSettings) -> Bool {
         guard let target = targets.withLock({ $0.newer[key] ?? $0.older[key] }) else { return false }
-        return token.covers(queue: target.queue) && token.covers(type: target.type)
+        return token.allowsAccess(toQueue: target.queue) && token.allowsAccess(toTaskType: target.type)
     }
 }
 
 extension Problem {
-    fileprivate static func tokenRestricted(_ token: APITokenSettings, _ reason: String) -> Problem {
+    fileprivate static func tokenRestricted(_ token: APITokenSettings, reason: String) -> Problem {
         let parts = [("queue", token.queues), ("task type", token.types)].filter { !$0.1.isEmpty }
         let allowed = parts.map { noun, names in
             "\(noun)\(names.count == 1 ? "" : "s") \(names.joined(separator: ", "))"

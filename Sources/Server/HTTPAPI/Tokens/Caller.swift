@@ -11,7 +11,8 @@ import HTTPTypes
 struct Caller: Sendable {
     let token: APITokenSettings
 
-    /// The name of the operator's root token, which is derived from the cluster key and is not stored in the view.
+    /// The name of the operator's root token, which is derived from the cluster key and is not stored in the cluster
+    /// settings.
     static let rootName = "root"
     static let prefix = "apus_"
     /// The WebSocket subprotocol of the event stream. Browsers cannot set headers on a WebSocket, so a page offers this
@@ -27,7 +28,9 @@ struct Caller: Sendable {
                 name: rootName, digest: digest, scopes: .admin, createdAt: Timestamp(milliseconds: 0)))
     }
 
-    static func newToken(named name: String) -> String { Secret.encode("\(prefix)\(name)_", Secret.random()) }
+    static func generateTokenSecret(named name: String) -> String {
+        Secret.encode(prefix: "\(prefix)\(name)_", secret: Secret.randomBytes())
+    }
 
     static func digest(of token: some StringProtocol) -> [UInt8] { SHA256.digest(of: Array(token.utf8)) }
 
@@ -38,11 +41,11 @@ struct Caller: Sendable {
     /// Returns whether the token's checksum is valid. An invalid checksum means that the token was truncated or
     /// mistyped.
     static func hasValidChecksum(_ token: Substring) -> Bool {
-        Secret.decode(String(token), after: String(token.dropLast(Secret.characters))) != nil
+        Secret.decode(String(token), expectedPrefix: String(token.dropLast(Secret.characters))) != nil
     }
 
-    /// Returns the request's API token, if any. Other `Authorization` values are ignored, because they may be meant for
-    /// a proxy.
+    /// Returns the request's API token, or nil if it has none. An `Authorization` header that holds no Apus token is
+    /// ignored, because it may be meant for a proxy.
     static func token(in headers: HTTPFields) -> Substring? {
         if let value = headers[.authorization] {
             let parts = value.split(separator: " ")
@@ -56,8 +59,8 @@ struct Caller: Sendable {
         headers[.secWebSocketProtocol]?.split { $0 == "," || $0 == " " } ?? []
     }
 
-    /// Mixes the token's name into the request digest. If another token repeats the request, that caller gets a
-    /// conflict instead of the task.
+    /// Mixes the API token's name into the request digest. A different token that sends the same request and
+    /// idempotency key then gets a conflict instead of the existing task.
     func bindIdempotencyToToken(_ idempotency: inout TaskSpec.Idempotency?) {
         guard !isRoot, let body = idempotency?.body else { return }
         idempotency?.body = Fingerprint.digest(ofBytes: Array("\(token.name) \(body.high) \(body.low)".utf8))

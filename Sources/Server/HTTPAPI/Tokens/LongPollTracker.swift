@@ -7,7 +7,7 @@ import Synchronization
 final class LongPollTracker: Sendable {
     private struct Polls {
         let caller: Caller
-        var clients: [ObjectIdentifier: ClientPresence] = [:]  // Bound: `Limits.longPollsPerToken`.
+        var clients: [ObjectIdentifier: ClientPresence] = [:]  // Bound: at most `Limits.longPollsPerToken` entries.
     }
 
     private struct State {
@@ -36,7 +36,7 @@ final class LongPollTracker: Sendable {
                 "token \(caller.token.name) already has \(Limits.longPollsPerToken) long polls open on this node; try another node"
             )
         }
-        if isFirst { Task.detached { await self.dismissPollsOfInvalidTokens(isTokenInvalid) } }
+        if isFirst { Task.detached { await self.endPollsOfInvalidTokens(isTokenInvalid: isTokenInvalid) } }
     }
 
     func unregisterPoll(_ client: ClientPresence, of caller: Caller) {
@@ -49,9 +49,9 @@ final class LongPollTracker: Sendable {
 
     /// Periodically ends the long polls of invalid tokens, so that a revoked worker's tasks soon go to other workers.
     /// Security does not depend on this loop, because every response is checked.
-    private func dismissPollsOfInvalidTokens(_ isTokenInvalid: @Sendable (Caller) -> Bool) async {
+    private func endPollsOfInvalidTokens(isTokenInvalid: @Sendable (Caller) -> Bool) async {
         while true {
-            try? await Task.sleep(for: Limits.longPollTokenCheckInterval)  // Dropped: this task is never cancelled.
+            try? await Task.sleep(for: Limits.longPollTokenCheckInterval)  // Dropped: `CancellationError`, which cannot occur here.
             let callers = state.withLock { state in
                 state.isCheckRunning = !state.byToken.isEmpty
                 return state.byToken.values.map(\.caller)

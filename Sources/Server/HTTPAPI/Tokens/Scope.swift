@@ -11,10 +11,11 @@ enum Scope: String, CaseIterable, Sendable {
     case watch
     case read
     case admin
-    /// The route reads a single task. Submitters and readers may use it, and so may workers, which need the results of
-    /// a task's parents.
+    /// The route reads a single task. Tokens with the `submit`, `read` or `work` scope may use it; workers need it to
+    /// read the results of a task's dependencies.
     case task
-    /// The route uploads files. Submitters may use it, and so may workers, whose tasks produce files.
+    /// The route uploads files. Tokens with the `submit` or `work` scope may use it; workers need it because tasks can
+    /// produce files.
     case contribute
 
     /// The token scopes that grant this permission. A token needs any one of them.
@@ -37,15 +38,15 @@ enum Scope: String, CaseIterable, Sendable {
 
 /// How a route enforces a token's queue and task type patterns.
 enum PatternCheck: Sendable {
-    /// Restricted tokens are rejected. This is the default, but routes with the `watch` or `any` scope are exempt,
-    /// because they return only statistics.
+    /// Tokens that are restricted to certain queues or task types are rejected. This is the default. Routes with the
+    /// `watch` or `any` scope are exempt, because they return only statistics.
     case reject
-    /// The task in the path must be within the token's patterns.
+    /// The token must allow the queue and type of the task named in the URL path.
     case task
-    /// The task of the lease in the path must be within the token's patterns.
+    /// The token must allow the queue and type of the task whose lease is named in the URL path.
     case lease
-    /// The query must filter by a queue and task type within the token's patterns.
+    /// The query must filter by a queue and task type that the token allows.
     case filter
-    /// The route's handler checks the patterns itself.
+    /// The route's handler enforces the token's queue and task type restrictions itself.
     case inHandler
 }

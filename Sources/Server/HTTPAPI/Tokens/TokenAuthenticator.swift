@@ -22,10 +22,12 @@ public final class TokenAuthenticator: Sendable {
     /// A rate limiter that counts events per name in fixed one-second windows.
     private struct RateCounter {
         private var second: Int64 = 0
-        private var counts: [String: Int] = [:]  // Bound: the number of requests in one second.
+        private var counts: [String: Int] = [:]  // Bound: at most one entry per request in the current second.
 
         /// Counts one event, and returns whether the count for the current second is still within `limit`.
-        mutating func tryCountEvent(for name: String, limitPerSecond limit: Int, at now: Timestamp) -> Bool {
+        mutating func isWithinLimitAfterCountingEvent(for name: String, limitPerSecond limit: Int, at now: Timestamp)
+            -> Bool
+        {
             if now.milliseconds / 1000 != second { (second, counts) = (now.milliseconds / 1000, [:]) }
             counts[name, default: 0] += 1
             return counts[name, default: 0] <= limit
@@ -33,7 +35,7 @@ public final class TokenAuthenticator: Sendable {
     }
 
     private struct State {
-        var rootDigests: Set<[UInt8]> = []  // Bound: one entry per cluster key of this node.
+        var rootDigests: Set<[UInt8]> = []  // Bound: at most one entry per cluster key of this node.
         var requests = RateCounter()
         var invalidTokens = RateCounter()
         var rejections = RateCounter()
@@ -53,7 +55,7 @@ public final class TokenAuthenticator: Sendable {
     ///   - addresses: All addresses that the node listens on, including its peer addresses.
     ///   - isAlwaysRequired: Whether to require a token regardless of the cluster setting, even on loopback.
     public convenience init(_ service: any ClusterService, addresses: [Address], isAlwaysRequired: Bool = false) {
-        self.init(service, addresses: addresses, isAlwaysRequired: isAlwaysRequired, clock: wallClock)
+        self.init(service, addresses: addresses, isAlwaysRequired: isAlwaysRequired, clock: currentWallClockTime)
     }
 
     init(
@@ -85,28 +87,30 @@ public final class TokenAuthenticator: Sendable {
     /// - Returns: The caller, or nil if the request has no token and needs none.
     func authenticate(_ request: Request, for scope: Scope) throws(Problem) -> Caller? {
         guard scope != .none else { return nil }
-        guard let text = Caller.token(in: request.headers), isRequired || hasTokens(ofSameKindAs: text) else {
+        guard let tokenText = Caller.token(in: request.headers), isRequired || hasTokens(ofSameKindAs: tokenText) else {
             guard !isRequired else { throw .missingToken(at: service.nodeName) }
             if !isOnLoopback, let host = request.client.host {
                 service.security.recordUnauthenticatedRequest(from: host)
             }
             return nil
         }
-        let digest = Caller.digest(of: text)
+        let digest = Caller.digest(of: tokenText)
         if state.withLock({ $0.rootDigests.contains(digest) }) { return .rootCaller(tokenDigest: digest) }
         let hasCurrentSettings = service.security.hasLatestSettings
         let now = clock()
         let known = service.security.tokenRules?.token(withDigest: digest)
         if let known, !known.hasExpired(at: now) { return Caller(token: known) }
-        let isRoot = Caller.hasRootPrefix(text)
-        // The token may have been created in a view that this node has not installed yet.
-        if known == nil, !hasCurrentSettings, !isRoot, Caller.hasValidChecksum(text) {
-            throw .cannotVerifyToken(service.nodeName)
+        let isRoot = Caller.hasRootPrefix(tokenText)
+        // An unknown token may be valid, because it may have been created in settings that this node has not received
+        // yet.
+        if known == nil, !hasCurrentSettings, !isRoot, Caller.hasValidChecksum(tokenText) {
+            throw .cannotVerifyToken(on: service.nodeName)
         }
         let host = request.client.host ?? ""
         guard
             state.withLock({
-                $0.invalidTokens.tryCountEvent(for: host, limitPerSecond: Limits.invalidTokensPerSecond, at: now)
+                $0.invalidTokens.isWithinLimitAfterCountingEvent(
+                    for: host, limitPerSecond: Limits.invalidTokensPerSecond, at: now)
             })
         else {
             throw .rateLimited(
@@ -114,7 +118,7 @@ public final class TokenAuthenticator: Sendable {
             )
         }
         if let known { throw .tokenExpired(known) }
-        guard Caller.hasValidChecksum(text) else {
+        guard Caller.hasValidChecksum(tokenText) else {
             throw .unauthorized("this token is truncated or mistyped; copy it again")
         }
         throw .unauthorized(
@@ -123,20 +127,27 @@ public final class TokenAuthenticator: Sendable {
                 : "this token was revoked or belongs to another cluster")
     }
 
-    /// Returns whether this node has any token of the same kind (root or regular). If not, the client's token is
-    /// ignored, so that a token for another cluster in the client's environment does not lock the client out.
-    private func hasTokens(ofSameKindAs text: Substring) -> Bool {
-        Caller.hasRootPrefix(text) ? hasRootToken : service.security.tokenRules?.tokens.isEmpty == false
+    /// Returns whether this node knows any token of the same kind (root or regular) as `tokenText`. If not, and tokens
+    /// are optional, the client's token is ignored, so that a leftover token for another cluster does not lock the
+    /// client out.
+    private func hasTokens(ofSameKindAs tokenText: Substring) -> Bool {
+        Caller.hasRootPrefix(tokenText) ? hasRootToken : service.security.tokenRules?.tokens.isEmpty == false
     }
 
     /// Throws unless the caller may use a route of this scope now. The request counts toward the token's rate limit.
     func authorize(_ caller: Caller, for scope: Scope) throws(Problem) {
         let token = caller.token
-        guard !token.scopes.implied.isDisjoint(with: scope.grantingScopes) else { throw .missingScope(token, scope) }
-        if let problem = authorizationProblem(for: caller, scope) { throw problem }
+        guard !token.scopes.implied.isDisjoint(with: scope.grantingScopes) else {
+            throw .missingScope(token, required: scope)
+        }
+        if let problem = authorizationProblem(for: caller, scope: scope) { throw problem }
         guard let rate = token.rate else { return }
         let now = clock()
-        guard state.withLock({ $0.requests.tryCountEvent(for: token.name, limitPerSecond: Int(rate), at: now) }) else {
+        guard
+            state.withLock({
+                $0.requests.isWithinLimitAfterCountingEvent(for: token.name, limitPerSecond: Int(rate), at: now)
+            })
+        else {
             throw .rateLimited(
                 "token \(token.name) is limited to \(rate) \(rate == 1 ? "request" : "requests") per second on each node"
             )
@@ -145,12 +156,12 @@ public final class TokenAuthenticator: Sendable {
 
     /// Returns the error to send if an authenticated caller is no longer authorized, otherwise nil. This check is
     /// repeated before each delayed response.
-    func authorizationProblem(for caller: Caller?, _ scope: Scope) -> Problem? {
+    func authorizationProblem(for caller: Caller?, scope: Scope) -> Problem? {
         guard scope != .none else { return nil }
         guard let caller else { return isRequired ? .missingToken(at: service.nodeName) : nil }
         if let problem = invalidTokenProblem(for: caller) { return problem }
         let isSafe = caller.isRoot || scope == .watch || scope == .any || service.security.hasLatestSettings
-        return isSafe ? nil : .cannotVerifyToken(service.nodeName)
+        return isSafe ? nil : .cannotVerifyToken(on: service.nodeName)
     }
 
     /// Returns the error to send if the caller's token has expired or was revoked. Nil if the token is valid as far as
@@ -169,7 +180,8 @@ public final class TokenAuthenticator: Sendable {
     func mayLogRejection() -> Bool {
         let now = clock()
         return state.withLock {
-            $0.rejections.tryCountEvent(for: "", limitPerSecond: Limits.auditedRejectionsPerSecond, at: now)
+            $0.rejections.isWithinLimitAfterCountingEvent(
+                for: "", limitPerSecond: Limits.auditedRejectionsPerSecond, at: now)
         }
     }
 }
@@ -189,13 +201,13 @@ extension Problem {
         .unauthorized("token \(token.name) expired at \(token.expiresAt?.rfc3339 ?? "")")
     }
 
-    fileprivate static func cannotVerifyToken(_ node: NodeName) -> Problem {
+    fileprivate static func cannotVerifyToken(on node: NodeName) -> Problem {
         .unavailable(
             "\(node) cannot reach a quorum, so it cannot verify this token; try "
                 + "another node, or use the root token derived from the cluster key")
     }
 
-    static func missingScope(_ token: APITokenSettings, _ scope: Scope) -> Problem {
+    static func missingScope(_ token: APITokenSettings, required scope: Scope) -> Problem {
         Problem(
             .forbidden,
             "this request requires the \(scope.text) scope; token \(token.name) has only \(token.scopes.names.joined(separator: ", "))"
@@ -208,7 +220,8 @@ extension Problem {
 }
 
 extension Limits {
-    /// The number of invalid tokens per second and client address that get a specific error. Further requests get 429.
+    /// The number of invalid tokens that one client address may send per second. Further requests with invalid tokens
+    /// get status 429 instead of a specific error.
     static let invalidTokensPerSecond = 10
     /// The maximum number of rejected requests per second that are written to the audit log.
     static let auditedRejectionsPerSecond = 10

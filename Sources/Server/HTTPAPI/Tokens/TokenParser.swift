@@ -16,74 +16,79 @@ struct TokenParser {
         var parser = TokenParser(
             reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors), token: token)
         do {
-            try parser.readBody()
-            try parser.reader.parser.expectEndOfInput()
+            try parser.readRequestBody()
+            try parser.reader.parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
         guard parser.reader.errors.isEmpty else { throw Problem.invalid(parser.reader.errors, in: "token") }
         return parser.token
     }
 
-    private mutating func readBody() throws(JSONError) {
-        guard try reader.expectRootObject(describedAs: "an object with \"scopes\"") else { return }
+    private mutating func readRequestBody() throws(JSONError) {
+        guard try reader.validateRootIsObject(describedAs: "an object with \"scopes\"") else { return }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.fieldNames)
         let scopes = TokenScopes.all.names.joined(separator: ", ")
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             switch key {
             case "scopes":
-                let names = try readStringArray(fieldPointer, "one of \(scopes)") { TokenScopes.all.names.contains($0) }
+                let names = try readStringArray(at: fieldPointer, expectedFormat: "one of \(scopes)") {
+                    TokenScopes.all.names.contains($0)
+                }
                 for (name, scope) in TokenScopes.named where names.contains(name) { token.scopes.insert(scope) }
             case "queues":
                 token.queues = try readStringArray(
-                    fieldPointer, "a queue name, or a prefix followed by * such as mail.*"
+                    at: fieldPointer, expectedFormat: "a queue name, or a prefix followed by * such as mail.*"
                 ) {
-                    $0 == "*" || APITokenSettings.isPattern($0) && NodeName.isValid(String($0.prefix { $0 != "*" }))
+                    $0 == "*"
+                        || APITokenSettings.isValidPattern($0) && NodeName.isValid(String($0.prefix { $0 != "*" }))
                 }
             case "types":
                 token.types = try readStringArray(
-                    fieldPointer, "a task type, or a prefix followed by *", APITokenSettings.isPattern)
+                    at: fieldPointer, expectedFormat: "a task type, or a prefix followed by *",
+                    isValid: APITokenSettings.isValidPattern)
             case "rate":
-                token.rate = try reader.readInteger(fieldPointer, in: 1...Int(Limits.tokenRate)).map { UInt32($0) }
+                token.rate = try reader.readInteger(at: fieldPointer, in: 1...Int(Limits.tokenRate)).map { UInt32($0) }
             default:
-                let lifetime = try reader.readDuration(
-                    fieldPointer, upTo: Limits.tokenLifetimeSeconds, allowsZero: false)
+                let lifetime = try reader.readSecondsAsMilliseconds(
+                    at: fieldPointer, maxSeconds: Limits.tokenLifetimeSeconds, allowsZero: false)
                 if let lifetime { token.expiresAt = token.createdAt + .milliseconds(Int64(lifetime)) }
             }
         }
         if token.scopes.isEmpty, reader.errors.isEmpty {
-            reader.reportError("/scopes", "must list at least one of \(scopes)")
+            reader.reportError(at: "/scopes", "must list at least one of \(scopes)")
         }
         if token.scopes.contains(.admin), token.hasPatterns {
             reader.reportError(
-                token.queues.isEmpty ? "/types" : "/queues",
+                at: token.queues.isEmpty ? "/types" : "/queues",
                 "cannot be combined with the admin scope, because an admin can create unrestricted tokens")
         }
     }
 
     private mutating func readStringArray(
-        _ pointer: String, _ expected: String, _ isValid: (String) -> Bool
+        at jsonPointer: String, expectedFormat: String, isValid: (String) -> Bool
     ) throws(JSONError) -> [String] {
-        guard try reader.expectValue(of: .array, pointer) else { return [] }
+        guard try reader.validateNextValueKind(.array, at: jsonPointer) else { return [] }
         try reader.parser.beginArray()
         var texts: [String] = []
         var isFirst = true
         var count = 0
         while try reader.parser.advanceToNextElement(isFirst: &isFirst) {
-            let fieldPointer = "\(pointer)/\(count)"
+            let fieldPointer = "\(jsonPointer)/\(count)"
             count += 1
-            guard let text = try reader.readString(fieldPointer, orNull: false), count <= Limits.tokenPatterns else {
+            guard let text = try reader.readString(at: fieldPointer, allowsNull: false), count <= Limits.tokenPatterns
+            else {
                 continue
             }
             if isValid(text) {
                 texts.append(text)
             } else {
-                reader.reportError(fieldPointer, "must be \(expected), got \(quoted(text))")
+                reader.reportError(at: fieldPointer, "must be \(expectedFormat), got \(quoted(text))")
             }
         }
         if count > Limits.tokenPatterns {
-            reader.reportError(pointer, "must have at most \(Limits.tokenPatterns) entries, got \(count)")
+            reader.reportError(at: jsonPointer, "must have at most \(Limits.tokenPatterns) entries, got \(count)")
         }
         return texts
     }

@@ -46,7 +46,7 @@ enum TokenRoutes {
                 id: "getAccess", summary: "List clients that sent requests without a token in the last hour.",
                 responses: [.init(status: 200, description: "The clients' addresses.", schema: "Access")],
                 problems: [.invalidInput, .unavailable]),
-            handler: { try await $0.handleGetAccess($1) }),
+            handler: { try await $0.handleListUnauthenticatedClients($1) }),
         Route(
             method: .post, path: "/api/access/require", scope: .admin,
             operation: Operation(
@@ -54,14 +54,14 @@ enum TokenRoutes {
                 summary: "Require an API token on every node that listens on a non-loopback address.",
                 responses: [.init(status: 200, description: "Tokens are now required.", schema: "Tokens")],
                 problems: [.invalidInput, .notPossible, .olderMember, .unavailable]),
-            handler: { try await $0.setTokensRequired(true, $1) }),
+            handler: { try await $0.setTokensRequired(true, for: $1) }),
         Route(
             method: .post, path: "/api/access/relax", scope: .admin,
             operation: Operation(
                 id: "relaxTokens", summary: "Allow unauthenticated requests again. Existing tokens are kept.",
                 responses: [.init(status: 200, description: "Tokens are no longer required.", schema: "Tokens")],
                 problems: [.invalidInput, .unavailable]),
-            handler: { try await $0.setTokensRequired(false, $1) }),
+            handler: { try await $0.setTokensRequired(false, for: $1) }),
         Route(
             method: .get, path: "/api/whoami", scope: .any,
             operation: Operation(
@@ -88,7 +88,7 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         let name = try tokenName(from: request)
-        let secret = Caller.newToken(named: name)
+        let secret = Caller.generateTokenSecret(named: name)
         let token = try TokenParser.parse(
             request.body,
             into: APITokenSettings(name: name, digest: Caller.digest(of: secret), scopes: [], createdAt: clock()))
@@ -115,7 +115,7 @@ extension API {
         // The revocation is applied even if the token is unknown here, because an earlier revocation may not have
         // reached every node.
         _ = try await changeSettings(.revokeToken(name))
-        guard before.token(name) != nil else {
+        guard before.token(named: name) != nil else {
             let nearest = nearestName(to: name, among: before.tokens.map(\.name))
             throw Problem(
                 .notFound, "token \(quoted(name)) not found" + (nearest.map { "; did you mean \"\($0)\"?" } ?? ""))
@@ -126,20 +126,20 @@ extension API {
     private func tokenName(from request: APIRequest) throws(Problem) -> String {
         let name = request.pathParameter
         guard !name.hasPrefix(Caller.prefix) else {
-            throw .invalid("name", "must be the token's name, not its secret; for apus_mailer_..., use mailer")
+            throw .invalid(at: "name", "must be the token's name, not its secret; for apus_mailer_..., use mailer")
         }
         guard NodeName.isValid(name) else {
-            throw .invalid("name", "\(nameRule), got \(quoted(name))")
+            throw .invalid(at: "name", "\(nameRule), got \(quoted(name))")
         }
         guard name != Caller.rootName else {
             throw .invalid(
-                "name", "cannot be root, which is reserved for the root token derived from the cluster key")
+                at: "name", "cannot be root, which is reserved for the root token derived from the cluster key")
         }
         return name
     }
 
     /// Handles `GET /api/access`.
-    func handleGetAccess(_ request: APIRequest) async throws -> Response {
+    func handleListUnauthenticatedClients(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let isRequired = try currentSettings().requiresTokens
         try await requireClusterTokenSupport()
@@ -149,7 +149,7 @@ extension API {
     }
 
     /// Handles `POST /api/access/require` and `POST /api/access/relax`.
-    func setTokensRequired(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
+    func setTokensRequired(_ isRequired: Bool, for request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let hasAdmin = !adminTokenNames(in: try currentSettings()).isEmpty
         guard !isRequired || hasAdmin || authenticator?.hasRootToken == true else {
@@ -169,8 +169,8 @@ extension API {
         return settings.tokens.filter { $0.scopes.contains(.admin) && !$0.hasExpired(at: now) }.map(\.name)
     }
 
-    /// Throws unless all members support API tokens. An older member would accept every request, and could not decode
-    /// the view.
+    /// Throws unless all cluster members support API tokens. An older member would accept requests without a token, and
+    /// could not decode a cluster configuration that contains tokens.
     private func requireClusterTokenSupport() async throws(Problem) {
         switch await service.security.upgradeBlockerForTokens() {
         case nil: break
@@ -195,12 +195,12 @@ extension Schemas {
 
     private static let maxEntries = JSONValue.integer(Int64(Limits.tokenPatterns))
 
-    private static func patternListSchema(_ subject: String) -> JSONValue {
+    private static func patternListSchema(describing pluralNoun: String) -> JSONValue {
         [
             "type": ["array", "null"], "maxItems": maxEntries,
             "items": ["type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.nameBytes))],
             "description": .string(
-                "Restricts the token to these \(subject). Each entry is a name, or a prefix followed by *. Defaults to all."
+                "Restricts the token to these \(pluralNoun). Each entry is a name, or a prefix followed by *. Defaults to all."
             ),
         ]
     }
@@ -208,14 +208,14 @@ extension Schemas {
     private static let tokenDraft: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["scopes"],
         "properties": [
-            "scopes": array(scope).with("minItems", 1).with("maxItems", maxEntries),
-            "queues": patternListSchema("queues"), "types": patternListSchema("task types"),
+            "scopes": array(scope).settingMember("minItems", to: 1).settingMember("maxItems", to: maxEntries),
+            "queues": patternListSchema(describing: "queues"), "types": patternListSchema(describing: "task types"),
             "rate": [
                 "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.tokenRate)),
                 "description": "Maximum requests per second on each node.",
             ],
             "expires_in": secondsSchema(
-                description: "Seconds until the token expires.", upTo: Limits.tokenLifetimeSeconds),
+                description: "Seconds until the token expires.", maxSeconds: Limits.tokenLifetimeSeconds),
         ],
     ]
 }

@@ -31,31 +31,34 @@ enum TopicParser {
     ///
     /// - Returns: The subscription, and the task that it would create for a message published now.
     static func parseSubscription(
-        _ name: String, _ body: [UInt8], now: Timestamp
+        named name: String, body: [UInt8], now: Timestamp
     ) throws(Problem) -> (subscription: Subscription, task: TaskSpec) {
         var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
         var pattern: TopicPattern?
         var task: [UInt8]?
         var spec: TaskSpec?
         do throws(JSONError) {
-            try forEachMember(&reader, of: ["topic", "task"]) { (reader, key, pointer) throws(JSONError) in
+            try forEachJSONMember(in: &reader, allowedNames: ["topic", "task"]) {
+                (reader, key, pointer) throws(JSONError) in
                 if key == "topic" {
-                    guard let text = try reader.readString(pointer) else { return }
+                    guard let text = try reader.readString(at: pointer) else { return }
                     pattern = TopicPattern(text)
-                    if pattern == nil { reader.reportError(pointer, "\(patternRule), got \(quoted(text))") }
-                } else if try reader.expectValue(of: .object, pointer, "an object with \"task_type\"") {
+                    if pattern == nil { reader.reportError(at: pointer, "\(patternRule), got \(quoted(text))") }
+                } else if try reader.validateNextValueKind(
+                    .object, at: pointer, describedAs: "an object with \"task_type\"")
+                {
                     let range = try reader.parser.skipValue()
                     task = Array(reader.parser.bytes[range])
                 }
             }
-            if let task { spec = try validateSubscriptionTask(task, now, &reader) }
-            try reader.parser.expectEndOfInput()
+            if let task { spec = try parseSubscriptionTask(json: task, now: now, reportingErrorsTo: &reader) }
+            try reader.parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
         if reader.errors.isEmpty {
-            if pattern == nil { reader.reportError("/topic", "is required") }
-            if task == nil { reader.reportError("/task", "is required") }
+            if pattern == nil { reader.reportError(at: "/topic", "is required") }
+            if task == nil { reader.reportError(at: "/task", "is required") }
         }
         guard reader.errors.isEmpty, let pattern, let task, let spec else {
             throw Problem.invalid(reader.errors, in: "subscription", effect: "nothing was changed")
@@ -64,20 +67,20 @@ enum TopicParser {
     }
 
     /// Validates a subscription's task, and returns its spec. Nil if an error was reported.
-    private static func validateSubscriptionTask(
-        _ task: [UInt8], _ now: Timestamp, _ reader: inout FieldReader
+    private static func parseSubscriptionTask(
+        json task: [UInt8], now: Timestamp, reportingErrorsTo reader: inout FieldReader
     ) throws(JSONError) -> TaskSpec? {
         guard task.count <= Limits.subscribedTaskBytes else {
-            reader.reportError("/task", "must be at most \(Limits.subscribedTaskBytes) bytes, got \(task.count)")
+            reader.reportError(at: "/task", "must be at most \(Limits.subscribedTaskBytes) bytes, got \(task.count)")
             return nil
         }
         var keys = JSONPullParser(task)
         try keys.beginObject()
         var isFirst = true
-        while let key = try keys.nextKey(isFirst: &isFirst) {
+        while let key = try keys.readNextKey(isFirst: &isFirst) {
             try keys.skipValue()
             if let field = TaskField(key), !field.isAllowed(in: .subscription) {
-                reader.reportError("/task" + pointerSegment(for: key), disallowedFieldMessage(for: field))
+                reader.reportError(at: "/task" + jsonPointerSegment(for: key), disallowedFieldMessage(for: field))
             }
         }
         var parser = JSONPullParser(task)
@@ -86,17 +89,17 @@ enum TopicParser {
             for path in PayloadTemplate(spec.payload).placeholderPaths
             where !TopicMessage.placeholderRoots.contains(String(path.prefix { $0 != "." })) {
                 reader.reportError(
-                    "/task/payload",
+                    at: "/task/payload",
                     "has the unknown placeholder {{\(path)}}; use {{topic}}, {{payload}}, or a field such as {{payload.order.id}}"
                 )
                 return nil
             }
             guard spec.metadata.count + 2 > Limits.metadataEntries else { return spec }
             reader.reportError(
-                "/task/metadata",
+                at: "/task/metadata",
                 "must have at most \(Limits.metadataEntries - 2) entries, because the topic and subscription names are added to it"
             )
-        case .invalid(let items): for item in items { reader.reportError("/task" + item.pointer, item.detail) }
+        case .invalid(let items): for item in items { reader.reportError(at: "/task" + item.pointer, item.detail) }
         }
         return nil
     }
@@ -105,65 +108,68 @@ enum TopicParser {
 
     /// Parses the body of `POST /api/topics/{topic}`.
     ///
-    /// - Parameter header: The value of the `Idempotency-Key` header.
-    static func parseMessage(_ topic: String, _ body: [UInt8], key header: String?) throws(Problem) -> TopicMessage {
+    /// - Parameter idempotencyKey: The value of the `Idempotency-Key` header, or nil if the header is absent.
+    static func parseMessage(topic: String, body: [UInt8], idempotencyKey: String?) throws(Problem) -> TopicMessage {
         var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
         var message = TopicMessage(topic: topic)
-        var keys = IdempotencyFields(header: header)
+        var keys = IdempotencyFields(header: idempotencyKey)
         var hasPayload = false
         do throws(JSONError) {
             let names = ["payload", "data", "priority", "idempotency_key", "idempotency_window"]
-            try forEachMember(&reader, of: names) { (reader, name, pointer) throws(JSONError) in
+            try forEachJSONMember(in: &reader, allowedNames: names) { (reader, name, pointer) throws(JSONError) in
                 switch name {
-                case "priority": message.priority = try reader.readPriority(pointer)
-                case "idempotency_key": try keys.readKey(pointer, &reader)
-                case "idempotency_window": try keys.readWindow(pointer, &reader)
+                case "priority": message.priority = try reader.readPriority(at: pointer)
+                case "idempotency_key": try keys.readKey(at: pointer, from: &reader)
+                case "idempotency_window": try keys.readWindow(at: pointer, from: &reader)
                 default:
                     let range = try reader.parser.skipValue()
                     if hasPayload {
-                        reader.reportError(pointer, "must not be set twice; \"data\" is an alias of \"payload\"")
+                        reader.reportError(at: pointer, "must not be set twice; \"data\" is an alias of \"payload\"")
                     }
                     hasPayload = true
                     guard range.count <= Limits.payloadBytes else {
                         return reader.reportError(
-                            pointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
+                            at: pointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
                     }
                     message.payload = Array(reader.parser.bytes[range])
                 }
             }
-            try reader.parser.expectEndOfInput()
+            try reader.parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
-        if let problem = keys.problem { reader.reportError(problem.pointer, problem.detail) }
+        if let problem = keys.problem { reader.reportError(at: problem.pointer, problem.detail) }
         guard reader.errors.isEmpty else {
             throw Problem.invalid(reader.errors, in: "message", effect: "nothing was published")
         }
-        message.idempotency = keys.idempotency(of: Fingerprint.digest(ofBytes: Array(topic.utf8) + [0] + body))
+        message.idempotency = keys.idempotencySettings(
+            bodyDigest: Fingerprint.digest(ofBytes: Array(topic.utf8) + [0] + body))
         return message
     }
 
-    /// Returns a subscription's task for a message published now. Nil if another version accepted a task definition
-    /// that this version rejects.
+    /// Returns the task that a subscription creates for a message published now. Nil if the stored task definition is
+    /// invalid, which can happen if another Apus version accepted it.
     static func parseTask(of subscription: Subscription, now: Timestamp, settings: ClusterSettings) -> TaskSpec? {
         var parser = JSONPullParser(subscription.task)
-        // Dropped: the publisher gets an error that names the subscription.
+        // Dropped: the JSON error. On nil, the publisher gets an error that names the subscription.
         guard case .spec(let spec)? = try? SubmissionParser.parse(&parser, now: now, settings: settings) else {
             return nil
         }
         return spec
     }
 
-    /// Calls `read` with the name and JSON pointer of each member of the body, which must be an object.
-    private static func forEachMember(
-        _ reader: inout FieldReader, of names: [String],
-        _ read: (inout FieldReader, String, String) throws(JSONError) -> Void
+    /// Calls `readMember` with the name and JSON pointer of each member of the request body, which must be a JSON
+    /// object.
+    private static func forEachJSONMember(
+        in reader: inout FieldReader, allowedNames names: [String],
+        _ readMember: (inout FieldReader, String, String) throws(JSONError) -> Void
     ) throws(JSONError) {
-        guard try reader.expectRootObject(describedAs: "an object with any of \(names.joined(separator: ", "))") else {
+        guard try reader.validateRootIsObject(describedAs: "an object with any of \(names.joined(separator: ", "))")
+        else {
             return
         }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: names)
-        while let (key, fieldPointer) = try reader.nextMember(&members) { try read(&reader, key, fieldPointer) }
+        while let (key, fieldPointer) = try reader.nextMember(&members) { try readMember(&reader, key, fieldPointer) }
     }
 }

@@ -82,10 +82,10 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let key = try idempotencyKey(from: request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
-        guard TopicPattern.isTopic(topic) else {
-            throw Problem.invalid("topic", "\(TopicParser.topicRule), got \(quoted(topic))")
+        guard TopicPattern.isValidTopic(topic) else {
+            throw Problem.invalid(at: "topic", "\(TopicParser.topicRule), got \(quoted(topic))")
         }
-        var message = try TopicParser.parseMessage(topic, request.body, key: key)
+        var message = try TopicParser.parseMessage(topic: topic, body: request.body, idempotencyKey: key)
         caller?.bindIdempotencyToToken(&message.idempotency)
         let now = clock()
         let trace = TraceParent(of: request.headers)
@@ -95,18 +95,19 @@ extension API {
             trace?.addToMetadata(of: &spec, reserving: 2)
             return spec
         }
-        switch await service.publish(message, reading: task) {
+        switch await service.publish(message, decodingTasksWith: task) {
         case .accepted(let accepted, let draft):
-            guard let document = PublishedDocument(topic: topic, accepted, of: draft), let id = document.id else {
+            guard let document = PublishedDocument(topic: topic, accepted, of: draft), let messageID = document.id
+            else {
                 throw Problem(
                     .internalError,
                     "an internal error occurred, and the message may have been published; check the workflow list before publishing it again"
                 )
             }
             return jsonResponse(
-                document, status: .accepted, headers: [.location: "/api/workflows/\(id)"],
-                reserving: 256 + 128 * draft.steps.count)
-        case .repeated(let id): return try await replayedPublishResponse(id, on: topic)
+                document, status: .accepted, headers: [.location: "/api/workflows/\(messageID)"],
+                reservingBytes: 256 + 128 * draft.steps.count)
+        case .repeated(let messageID): return try await replayedPublishResponse(messageID: messageID, topic: topic)
         case .noSubscribers: return jsonResponse(PublishedDocument(topic: topic))
         case .unreadable(let subscription):
             throw Problem(
@@ -115,12 +116,12 @@ extension API {
             )
         case .payloadTooLarge(let subscription):
             throw Problem.invalid(
-                "/payload",
+                at: "/payload",
                 "would make the task payload of subscription \(quoted(subscription)) larger than \(Limits.payloadBytes) bytes"
             )
         case .tooLarge(let tasks, let bytes):
             throw Problem.invalid(
-                "/payload",
+                at: "/payload",
                 "would produce about \(bytes) bytes of tasks for \(tasks) subscriptions; the limit is \(Limits.workflowBytes) bytes"
             )
         case .rejected(let rejection): throw submissionProblem(for: rejection, taskType: "")
@@ -139,27 +140,30 @@ extension API {
         }
     }
 
-    /// Returns the response for a message that an earlier request with the same idempotency key published.
-    private func replayedPublishResponse(_ id: TaskID, on topic: String) async throws -> Response {
-        let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
+    /// Returns the response to a repeated publish request, whose idempotency key already published the message
+    /// `messageID`.
+    private func replayedPublishResponse(messageID: TaskID, topic: String) async throws -> Response {
+        let headers: HTTPFields = [.location: "/api/workflows/\(messageID)", .idempotentReplayed: "true"]
         do {
-            let workflow = try await service.workflows.workflow(id)
+            let workflow = try await service.workflows.workflow(messageID)
             return jsonResponse(PublishedDocument(topic: topic, WorkflowDocument(workflow)), headers: headers)
         } catch .archived(let bytes) {
-            // Dropped: the client gets an error that reports the record as corrupt.
+            // Dropped: the decoding error. The client gets an error that reports the record as corrupt.
             guard let document = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(bytes)) else {
-                throw Problem(.internalError, "the record of message \(id) in Redis is corrupt", id: id)
+                throw Problem(.internalError, "the record of message \(messageID) in Redis is corrupt", id: messageID)
             }
             return jsonResponse(PublishedDocument(topic: topic, document), headers: headers)
         } catch .expired {
             throw Problem(
                 .resultExpired,
-                "this message was already published as \(id), which has finished and is no longer stored", id: id)
+                "this message was already published as \(messageID), which has finished and is no longer stored",
+                id: messageID)
         } catch {
             throw Problem(
                 .unavailable,
-                "this message was already published as \(id), whose state is currently unavailable; try again", id: id,
-                headers: [.location: "/api/workflows/\(id)", .retryAfter: "1"])
+                "this message was already published as \(messageID), whose state is currently unavailable; try again",
+                id: messageID,
+                headers: [.location: "/api/workflows/\(messageID)", .retryAfter: "1"])
         }
     }
 
@@ -194,21 +198,22 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         guard NodeName.isValid(name) else {
-            throw Problem.invalid("subscription", "\(nameRule), got \(quoted(name))")
+            throw Problem.invalid(at: "subscription", "\(nameRule), got \(quoted(name))")
         }
-        let (subscription, task) = try TopicParser.parseSubscription(name, request.body, now: clock())
-        try await declareTypes(of: request)
-        // A subscription with an unknown task type would make every matching message fail for all subscribers.
+        let (subscription, task) = try TopicParser.parseSubscription(named: name, body: request.body, now: clock())
+        try await registerDeclaredTaskTypes(in: request)
+        // Reject unknown task types now. One such subscription would make every matching message fail for all
+        // subscribers.
         let types = service.taskTypes.names
         if let type = task.requiredTypes.first(where: {
             !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isExternalWait)
         }) {
             throw Problem.unknownTaskType(
-                type, nearest: nearestName(to: type, among: types),
+                type, closestMatch: nearestName(to: type, among: types),
                 at: type == task.type ? "/task/task_type" : "/task/payload")
         }
         guard task.callbackURL == nil || service.submission.signsCallbacks else { throw Problem.callbackUnsigned }
-        if task.needsNewFeatureLevel { try await requireCurrentFeatureLevel() }
+        if task.needsNewFeatureLevel { try await raiseClusterFeatureLevel() }
         let isNew = try !currentSettings().subscriptions.contains { $0.name == name }
         _ = try await changeSettings(.subscribe(subscription))
         return jsonResponse(
@@ -236,7 +241,7 @@ extension Operation.Parameter {
 extension Schemas {
     static let topicSchemas: [String: JSONValue] = [
         "NewSubscription": newSubscription, "Subscription": subscription,
-        "Subscriptions": object(["subscriptions": array(reference("Subscription"))]), "Message": message,
+        "Subscriptions": object(["subscriptions": array(reference(toSchema: "Subscription"))]), "Message": message,
         "Published": published,
     ]
 
@@ -248,7 +253,7 @@ extension Schemas {
                 "A topic pattern such as `orders.*.paid` or `orders.#`. `*` matches one word, and `#` matches any number of words."
             ),
             "task": described(
-                submission(in: .subscription),
+                submissionSchema(in: .subscription),
                 "The task to submit for each message. By default, its payload is the message's payload."),
         ],
     ]
@@ -262,7 +267,7 @@ extension Schemas {
                 key, "Makes publishing safe to repeat. The same request with this key returns the original tasks."),
             "idempotency_window": secondsSchema(
                 description: "Seconds to remember the idempotency key. Defaults to one day.",
-                upTo: Limits.horizonSeconds),
+                maxSeconds: Limits.horizonSeconds),
         ],
     ]
 }

@@ -23,18 +23,18 @@ struct LeaseParser {
     }
 
     private static func parseBody<Value>(
-        _ body: [UInt8], in subject: String, _ read: (inout LeaseParser) throws(JSONError) -> Value
+        _ body: [UInt8], describedAs bodyName: String, using read: (inout LeaseParser) throws(JSONError) -> Value
     ) throws(Problem) -> Value {
         var parser = LeaseParser(body)
         let value: Value
         do {
             value = try read(&parser)
-            try parser.reader.parser.expectEndOfInput()
+            try parser.reader.parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
         guard parser.reader.errors.isEmpty else {
-            throw Problem.invalid(parser.reader.errors, in: subject, effect: "nothing was changed")
+            throw Problem.invalid(parser.reader.errors, in: bodyName, effect: "nothing was changed")
         }
         return value
     }
@@ -43,17 +43,17 @@ struct LeaseParser {
 
     /// Parses the body of `POST /api/leases`.
     static func parseLeaseRequest(_ body: [UInt8]) throws(Problem) -> (request: LeaseRequest, outcomes: [Outcome]) {
-        let (request, outcomes) = try parseBody(body, in: "request") { (parser) throws(JSONError) in
+        let (request, outcomes) = try parseBody(body, describedAs: "request") { (parser) throws(JSONError) in
             try parser.readLeaseRequest()
         }
         // A missing worker name has already been reported as an error, so this guard only unwraps the request.
-        guard let request else { throw Problem.invalid("/worker", "is required") }
+        guard let request else { throw Problem.invalid(at: "/worker", "is required") }
         return (request, outcomes)
     }
 
     private mutating func readLeaseRequest() throws(JSONError) -> (LeaseRequest?, [Outcome]) {
         let list = Self.requestNames.joined(separator: ", ")
-        guard try reader.expectRootObject(describedAs: "an object with \(list)") else { return (nil, []) }
+        guard try reader.validateRootIsObject(describedAs: "an object with \(list)") else { return (nil, []) }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.requestNames)
         var worker: NodeName?
@@ -62,22 +62,29 @@ struct LeaseParser {
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             switch key {
             case "worker":
-                guard let name = try reader.readString(fieldPointer, "a worker name", orNull: false) else { break }
+                guard
+                    let name = try reader.readString(at: fieldPointer, describedAs: "a worker name", allowsNull: false)
+                else { break }
                 worker = NodeName(name)
-                if worker == nil { reader.reportError(fieldPointer, "\(nameRule), got \(quoted(name))") }
-            case "task_types": request.taskTypes = try readTaskTypes(fieldPointer)
+                if worker == nil { reader.reportError(at: fieldPointer, "\(nameRule), got \(quoted(name))") }
+            case "task_types": request.taskTypes = try readTaskTypes(at: fieldPointer)
             case "queues":
-                request.queues = try readStringArray(fieldPointer, upTo: Limits.queuesPerWorker, orNull: true) {
+                request.queues = try readStringArray(
+                    at: fieldPointer, maxCount: Limits.queuesPerWorker, allowsNull: true
+                ) {
                     reader, text, fieldPointer in
                     guard !NodeName.isValid(text) else { return text }
-                    reader.reportError(fieldPointer, "\(nameRule), got \(quoted(text))")
+                    reader.reportError(at: fieldPointer, "\(nameRule), got \(quoted(text))")
                     return nil
                 }
             case "max":
-                request.limit = try reader.readInteger(fieldPointer, in: 0...Limits.leasesPerWorker) ?? request.limit
+                request.limit =
+                    try reader.readInteger(at: fieldPointer, in: 0...Limits.leasesPerWorker) ?? request.limit
             case "wait":
                 request.wait =
-                    try reader.readDuration(fieldPointer, upTo: Limits.waitSeconds).map { .milliseconds(Int64($0)) }
+                    try reader.readSecondsAsMilliseconds(at: fieldPointer, maxSeconds: Limits.waitSeconds).map {
+                        .milliseconds(Int64($0))
+                    }
                     ?? .zero
             case "lease_seconds": request.leaseDuration = try parseLeaseDuration(fieldPointer) ?? request.leaseDuration
             case "holding":
@@ -85,18 +92,20 @@ struct LeaseParser {
                     try reader.parser.skipValue()
                     break
                 }
-                request.heldLeases = try readStringArray(fieldPointer, upTo: Limits.leasesPerWorker) {
+                request.heldLeases = try readStringArray(at: fieldPointer, maxCount: Limits.leasesPerWorker) {
                     reader, text, fieldPointer in
-                    Self.parseLeaseID(text, fieldPointer, &reader)
+                    Self.parseLeaseID(text, at: fieldPointer, reportingErrorsTo: &reader)
                 }
-            default: outcomes = try self.readOutcomes(fieldPointer, orNull: true)
+            default: outcomes = try self.readOutcomes(at: fieldPointer, allowsNull: true)
             }
         }
         for name in ["worker", "task_types"] where !members.seen.contains(name) {
-            reader.reportError("/\(name)", "is required")
+            reader.reportError(at: "/\(name)", "is required")
         }
         guard let worker else {
-            if members.seen.contains("worker"), reader.errors.isEmpty { reader.reportError("/worker", "is required") }
+            if members.seen.contains("worker"), reader.errors.isEmpty {
+                reader.reportError(at: "/worker", "is required")
+            }
             return (nil, outcomes)
         }
         request.worker = worker
@@ -108,19 +117,20 @@ struct LeaseParser {
         return name
     }()
 
-    private mutating func readTaskTypes(_ fieldPointer: String) throws(JSONError) -> [String] {
-        try readStringArray(fieldPointer, upTo: Limits.workerTypes) { reader, text, fieldPointer in
+    private mutating func readTaskTypes(at fieldPointer: String) throws(JSONError) -> [String] {
+        try readStringArray(at: fieldPointer, maxCount: Limits.workerTypes) { reader, text, fieldPointer in
             guard (1...Limits.nameBytes).contains(text.utf8.count) else {
-                reader.reportError(fieldPointer, "must be 1 to \(Limits.nameBytes) bytes long, got \(text.utf8.count)")
+                reader.reportError(
+                    at: fieldPointer, "must be 1 to \(Limits.nameBytes) bytes long, got \(text.utf8.count)")
                 return nil
             }
             guard !text.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F }) else {
-                reader.reportError(fieldPointer, "must not contain control characters")
+                reader.reportError(at: fieldPointer, "must not contain control characters")
                 return nil
             }
             guard !text.hasPrefix(TaskSpec.reservedTypePrefix) else {
                 reader.reportError(
-                    fieldPointer, "must not start with the reserved prefix \"\(TaskSpec.reservedTypePrefix)\"")
+                    at: fieldPointer, "must not start with the reserved prefix \"\(TaskSpec.reservedTypePrefix)\"")
                 return nil
             }
             return text
@@ -129,8 +139,8 @@ struct LeaseParser {
 
     /// Parses the body of `POST /api/leases/{lease}/extend`.
     static func parseLeaseDuration(_ body: [UInt8]) throws(Problem) -> Duration {
-        try parseBody(body, in: "request") { (parser) throws(JSONError) in
-            guard try parser.reader.expectRootObject(describedAs: "an object with \"lease_seconds\"") else {
+        try parseBody(body, describedAs: "request") { (parser) throws(JSONError) in
+            guard try parser.reader.validateRootIsObject(describedAs: "an object with \"lease_seconds\"") else {
                 return .zero
             }
             try parser.reader.parser.beginObject()
@@ -140,7 +150,7 @@ struct LeaseParser {
                 leaseDuration = try parser.parseLeaseDuration(fieldPointer)
             }
             if leaseDuration == nil, parser.reader.errors.isEmpty {
-                parser.reader.reportError("/lease_seconds", "is required")
+                parser.reader.reportError(at: "/lease_seconds", "is required")
             }
             return leaseDuration ?? .zero
         }
@@ -148,7 +158,7 @@ struct LeaseParser {
 
     private mutating func parseLeaseDuration(_ fieldPointer: String) throws(JSONError) -> Duration? {
         let range = Limits.leaseSecondsRange
-        return try reader.readNumber(fieldPointer, in: Double(range.lowerBound)...Double(range.upperBound)).map {
+        return try reader.readNumber(at: fieldPointer, in: Double(range.lowerBound)...Double(range.upperBound)).map {
             .milliseconds(Int64(($0 * 1000).rounded()))
         }
     }
@@ -159,10 +169,10 @@ struct LeaseParser {
     static func parseProgress(_ body: [UInt8], of attempt: AttemptID, at time: Timestamp) throws(Problem)
         -> AttemptUpdate
     {
-        try parseBody(body, in: "request") { (parser) throws(JSONError) in
+        try parseBody(body, describedAs: "request") { (parser) throws(JSONError) in
             var update = AttemptUpdate(attempt: attempt)
             guard
-                try parser.reader.expectRootObject(
+                try parser.reader.validateRootIsObject(
                     describedAs: "an object with \(progressNames.joined(separator: ", "))")
             else {
                 return update
@@ -172,13 +182,13 @@ struct LeaseParser {
             var (fraction, note): (Double?, String?)
             while let (key, fieldPointer) = try parser.reader.nextMember(&members) {
                 switch key {
-                case "progress": fraction = try parser.reader.readNumber(fieldPointer, in: 0...1)
-                case "note": note = try parser.reader.readString(fieldPointer)
-                default: update.checkpoint = try parser.readCheckpoint(fieldPointer)
+                case "progress": fraction = try parser.reader.readNumber(at: fieldPointer, in: 0...1)
+                case "note": note = try parser.reader.readString(at: fieldPointer)
+                default: update.checkpoint = try parser.readCheckpoint(at: fieldPointer)
                 }
             }
             if note != nil, fraction == nil, parser.reader.errors.isEmpty {
-                parser.reader.reportError("/progress", "is required when \"note\" is set")
+                parser.reader.reportError(at: "/progress", "is required when \"note\" is set")
             }
             update.progress = fraction.map { TaskProgress($0, note, at: time) }
             return update
@@ -186,11 +196,11 @@ struct LeaseParser {
     }
 
     /// Reads a checkpoint as raw JSON. Null yields an empty array, which clears the checkpoint.
-    private mutating func readCheckpoint(_ fieldPointer: String) throws(JSONError) -> [UInt8] {
+    private mutating func readCheckpoint(at fieldPointer: String) throws(JSONError) -> [UInt8] {
         let isNull = try reader.parser.peekValueKind() == .null
         let range = try reader.parser.skipValue()
         if range.count > Limits.checkpointBytes {
-            reader.reportError(fieldPointer, "must be at most \(Limits.checkpointBytes) bytes, got \(range.count)")
+            reader.reportError(at: fieldPointer, "must be at most \(Limits.checkpointBytes) bytes, got \(range.count)")
         }
         return isNull ? [] : Array(reader.parser.bytes[range])
     }
@@ -199,47 +209,49 @@ struct LeaseParser {
 
     /// Parses the body of `POST /api/leases/outcomes`.
     static func parseOutcomes(_ body: [UInt8]) throws(Problem) -> [Outcome] {
-        try parseBody(body, in: "outcomes") { (parser) throws(JSONError) in try parser.readOutcomes("") }
+        try parseBody(body, describedAs: "outcomes") { (parser) throws(JSONError) in try parser.readOutcomes(at: "") }
     }
 
-    private mutating func readOutcomes(_ pointer: String, orNull: Bool = false) throws(JSONError) -> [Outcome] {
+    private mutating func readOutcomes(at jsonPointer: String, allowsNull: Bool = false) throws(JSONError) -> [Outcome]
+    {
         var outcomes: [Outcome] = []
-        try forEachElement(pointer, upTo: Limits.leasesPerWorker, orNull: orNull) {
+        try forEachArrayElement(at: jsonPointer, maxCount: Limits.leasesPerWorker, allowsNull: allowsNull) {
             (parser, fieldPointer) throws(JSONError) in
-            if let outcome = try parser.readOutcome(fieldPointer) { outcomes.append(outcome) }
+            if let outcome = try parser.readOutcome(at: fieldPointer) { outcomes.append(outcome) }
         }
         return outcomes
     }
 
-    private mutating func readOutcome(_ pointer: String) throws(JSONError) -> Outcome? {
+    private mutating func readOutcome(at jsonPointer: String) throws(JSONError) -> Outcome? {
         let expected = "an object with \"lease\" and one of \"result\", \"error\", \"wait\" or \"release\""
-        guard try reader.expectValue(of: .object, pointer, expected, orNull: false) else { return nil }
+        guard try reader.validateNextValueKind(.object, at: jsonPointer, describedAs: expected, allowsNull: false)
+        else { return nil }
         try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.outcomeNames, at: pointer)
+        var members = FieldReader.Members(of: Self.outcomeNames, at: jsonPointer)
         var lease: WorkerLease?
         var outcome: LeaseOutcome?
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             switch key {
             case "lease":
-                if let text = try reader.readString(fieldPointer, "a lease ID", orNull: false) {
-                    lease = Self.parseLeaseID(text, fieldPointer, &reader)
+                if let text = try reader.readString(at: fieldPointer, describedAs: "a lease ID", allowsNull: false) {
+                    lease = Self.parseLeaseID(text, at: fieldPointer, reportingErrorsTo: &reader)
                 }
             case "result": outcome = .completed(try parseResult(fieldPointer))
             case "error": outcome = try parseFailure(fieldPointer).map { .failed($0) }
             case "wait": outcome = try parseSuspension(fieldPointer).map { .suspended($0) }
             default:
-                guard try reader.readBool(fieldPointer) == true else {
-                    reader.reportError(fieldPointer, "must be true or omitted")
+                guard try reader.readBool(at: fieldPointer) == true else {
+                    reader.reportError(at: fieldPointer, "must be true or omitted")
                     break
                 }
                 outcome = .released
             }
         }
-        if !members.seen.contains("lease") { reader.reportError(pointer + "/lease", "is required") }
+        if !members.seen.contains("lease") { reader.reportError(at: jsonPointer + "/lease", "is required") }
         let outcomeFields = members.seen.filter { $0 != "lease" }
         if outcomeFields.count != 1 {
             reader.reportError(
-                pointer,
+                at: jsonPointer,
                 "must have exactly one of \"result\", \"error\", \"wait\" or \"release\", got \(outcomeFields.count)")
         }
         guard let lease, let outcome else { return nil }
@@ -249,8 +261,8 @@ struct LeaseParser {
     /// Parses the body of `POST /api/leases/{lease}/complete`. An empty body means a null result.
     static func parseResult(_ body: [UInt8]) throws(Problem) -> [UInt8] {
         guard !body.isEmpty else { return Array("null".utf8) }
-        return try parseBody(body, in: "result") { (parser) throws(JSONError) in
-            guard try parser.reader.expectRootObject(describedAs: "an object with \"result\"") else { return [] }
+        return try parseBody(body, describedAs: "result") { (parser) throws(JSONError) in
+            guard try parser.reader.validateRootIsObject(describedAs: "an object with \"result\"") else { return [] }
             try parser.reader.parser.beginObject()
             var members = FieldReader.Members(of: ["result"])
             var result = Array("null".utf8)
@@ -265,14 +277,16 @@ struct LeaseParser {
     private mutating func parseResult(_ fieldPointer: String) throws(JSONError) -> [UInt8] {
         let range = try reader.parser.skipValue()
         if range.count > Limits.resultBytes {
-            reader.reportError(fieldPointer, "must be at most \(Limits.resultBytes) bytes, got \(range.count)")
+            reader.reportError(at: fieldPointer, "must be at most \(Limits.resultBytes) bytes, got \(range.count)")
         }
         return Array(reader.parser.bytes[range])
     }
 
     /// Parses the body of `POST /api/leases/{lease}/fail`.
     static func parseFailure(_ body: [UInt8]) throws(Problem) -> TaskFailure {
-        let failure = try parseBody(body, in: "error") { (parser) throws(JSONError) in try parser.parseFailure("") }
+        let failure = try parseBody(body, describedAs: "error") { (parser) throws(JSONError) in
+            try parser.parseFailure("")
+        }
         return failure ?? TaskFailure(type: "", message: "", isRetryable: true)
     }
 
@@ -284,21 +298,23 @@ struct LeaseParser {
         return start + message.truncatedSuffix(maxBytes: Limits.errorBytes - start.utf8.count)
     }
 
-    private mutating func parseFailure(_ pointer: String) throws(JSONError) -> TaskFailure? {
+    private mutating func parseFailure(_ jsonPointer: String) throws(JSONError) -> TaskFailure? {
         let expected = "an object with \(Self.errorNames.joined(separator: ", "))"
-        guard try reader.expectValue(of: .object, pointer, expected, orNull: false) else { return nil }
+        guard try reader.validateNextValueKind(.object, at: jsonPointer, describedAs: expected, allowsNull: false)
+        else { return nil }
         try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.errorNames, at: pointer)
+        var members = FieldReader.Members(of: Self.errorNames, at: jsonPointer)
         var failure = TaskFailure(type: "handler_error", message: "", isRetryable: true)
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             switch key {
             case "type":
-                failure.type = try reader.readBoundedString(fieldPointer, upTo: Limits.nameBytes) ?? failure.type
-            case "message": failure.message = Self.truncatedInMiddle(try reader.readString(fieldPointer) ?? "")
-            case "retryable": failure.isRetryable = try reader.readBool(fieldPointer) ?? true
+                failure.type =
+                    try reader.readBoundedString(at: fieldPointer, maxBytes: Limits.nameBytes) ?? failure.type
+            case "message": failure.message = Self.truncatedInMiddle(try reader.readString(at: fieldPointer) ?? "")
+            case "retryable": failure.isRetryable = try reader.readBool(at: fieldPointer) ?? true
             default:
-                failure.retryAfter = try reader.readDuration(
-                    fieldPointer, upTo: Int(Limits.retryAfterMilliseconds / 1000)
+                failure.retryAfter = try reader.readSecondsAsMilliseconds(
+                    at: fieldPointer, maxSeconds: Int(Limits.retryAfterMilliseconds / 1000)
                 ).map {
                     UInt32($0)
                 }
@@ -309,85 +325,95 @@ struct LeaseParser {
 
     /// Parses the body of `POST /api/leases/{lease}/wait`.
     static func parseSuspension(_ body: [UInt8]) throws(Problem) -> Suspension {
-        try parseBody(body, in: "wait request") { (parser) throws(JSONError) in try parser.parseSuspension("") }
+        try parseBody(body, describedAs: "wait request") { (parser) throws(JSONError) in try parser.parseSuspension("")
+        }
             ?? Suspension()
     }
 
-    private mutating func parseSuspension(_ pointer: String) throws(JSONError) -> Suspension? {
+    private mutating func parseSuspension(_ jsonPointer: String) throws(JSONError) -> Suspension? {
         let expected = "an object with any of \(Self.waitNames.joined(separator: ", "))"
-        guard try reader.expectValue(of: .object, pointer, expected, orNull: false) else { return nil }
+        guard try reader.validateNextValueKind(.object, at: jsonPointer, describedAs: expected, allowsNull: false)
+        else { return nil }
         let errorsBefore = reader.errors.count
         try reader.parser.beginObject()
-        var members = FieldReader.Members(of: Self.waitNames, at: pointer)
+        var members = FieldReader.Members(of: Self.waitNames, at: jsonPointer)
         var (tasks, signals) = ([TaskID](), [String]())
         var wait = Suspension()
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             switch key {
-            case "seconds": wait.delay = try reader.readDuration(fieldPointer, upTo: Limits.horizonSeconds)
-            case "any": wait.isAny = try reader.readBool(fieldPointer) ?? false
-            case "checkpoint": wait.checkpoint = try readCheckpoint(fieldPointer)
+            case "seconds":
+                wait.delay = try reader.readSecondsAsMilliseconds(at: fieldPointer, maxSeconds: Limits.horizonSeconds)
+            case "any": wait.isAny = try reader.readBool(at: fieldPointer) ?? false
+            case "checkpoint": wait.checkpoint = try readCheckpoint(at: fieldPointer)
             case "signals":
-                try forEachElement(fieldPointer, upTo: Limits.awaited, orNull: true) {
+                try forEachArrayElement(at: fieldPointer, maxCount: Limits.awaited, allowsNull: true) {
                     (parser, fieldPointer) throws(JSONError) in
-                    if let name = try parser.reader.readSignalName(fieldPointer) { signals.append(name) }
+                    if let name = try parser.reader.readSignalName(at: fieldPointer) { signals.append(name) }
                 }
             default:
-                tasks = try readStringArray(fieldPointer, upTo: Limits.awaited, orNull: true) {
+                tasks = try readStringArray(at: fieldPointer, maxCount: Limits.awaited, allowsNull: true) {
                     reader, text, fieldPointer in
                     if TaskID(text) == nil {
-                        reader.reportError(fieldPointer, "must be a task ID, got \(quoted(text))")
+                        reader.reportError(at: fieldPointer, "must be a task ID, got \(quoted(text))")
                     }
                     return TaskID(text)
                 }
             }
         }
         wait.awaited = Suspension(tasks: tasks, signals: signals).awaited
-        if reader.errors.count == errorsBefore, let excess = wait.limitViolation { reader.reportError(pointer, excess) }
+        if reader.errors.count == errorsBefore, let excess = wait.limitViolation {
+            reader.reportError(at: jsonPointer, excess)
+        }
         return wait
     }
 
     // MARK: Helpers
 
-    private static func parseLeaseID(_ text: String, _ fieldPointer: String, _ reader: inout FieldReader)
+    private static func parseLeaseID(
+        _ text: String, at fieldPointer: String, reportingErrorsTo reader: inout FieldReader
+    )
         -> WorkerLease?
     {
         let lease = WorkerLease(text)
         if lease == nil {
-            reader.reportError(fieldPointer, "must be a lease ID returned by POST /api/leases, got \(quoted(text))")
+            reader.reportError(at: fieldPointer, "must be a lease ID returned by POST /api/leases, got \(quoted(text))")
         }
         return lease
     }
 
     private mutating func readStringArray<Value>(
-        _ pointer: String, upTo limit: Int, orNull: Bool = false,
-        _ value: (inout FieldReader, String, String) -> Value?
+        at jsonPointer: String, maxCount: Int, allowsNull: Bool = false,
+        parseElement value: (inout FieldReader, String, String) -> Value?
     ) throws(JSONError) -> [Value] {
         var values: [Value] = []
-        try forEachElement(pointer, upTo: limit, orNull: orNull) { (parser, fieldPointer) throws(JSONError) in
-            guard let text = try parser.reader.readString(fieldPointer, orNull: false) else { return }
+        try forEachArrayElement(at: jsonPointer, maxCount: maxCount, allowsNull: allowsNull) {
+            (parser, fieldPointer) throws(JSONError) in
+            guard let text = try parser.reader.readString(at: fieldPointer, allowsNull: false) else { return }
             if let value = value(&parser.reader, text, fieldPointer) { values.append(value) }
         }
         return values
     }
 
-    /// Calls `read` for each element of the next array. Elements beyond `limit` are skipped, so that an oversized array
-    /// allocates no extra memory.
-    private mutating func forEachElement(
-        _ pointer: String, upTo limit: Int, orNull: Bool,
+    /// Calls `read` for each element of the next JSON array. Elements beyond `maxCount` are skipped and reported as an
+    /// error, so that an oversized array allocates no extra memory.
+    private mutating func forEachArrayElement(
+        at jsonPointer: String, maxCount: Int, allowsNull: Bool,
         _ read: (inout LeaseParser, String) throws(JSONError) -> Void
     ) throws(JSONError) {
-        guard try reader.expectValue(of: .array, pointer, orNull: orNull) else { return }
+        guard try reader.validateNextValueKind(.array, at: jsonPointer, allowsNull: allowsNull) else { return }
         try reader.parser.beginArray()
         var isFirst = true
         var position = 0
         while try reader.parser.advanceToNextElement(isFirst: &isFirst) {
             position += 1
-            if position <= limit {
-                try read(&self, "\(pointer)/\(position - 1)")
+            if position <= maxCount {
+                try read(&self, "\(jsonPointer)/\(position - 1)")
             } else {
                 try reader.parser.skipValue()
             }
         }
-        if position > limit { reader.reportError(pointer, "must have at most \(limit) elements, got \(position)") }
+        if position > maxCount {
+            reader.reportError(at: jsonPointer, "must have at most \(maxCount) elements, got \(position)")
+        }
     }
 }

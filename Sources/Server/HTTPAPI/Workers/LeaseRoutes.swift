@@ -39,20 +39,26 @@ enum LeaseRoutes {
                 ],
                 problems: [.malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput]),
             handler: { try await $0.handleReportOutcomes($1) }),
-        outcomeRoute("complete", "Report the result of an attempt.", body: "LeaseResult") { body throws(Problem) in
+        makeOutcomeRoute(action: "complete", summary: "Report the result of an attempt.", bodySchemaName: "LeaseResult")
+        { body throws(Problem) in
             .completed(try LeaseParser.parseResult(body))
         },
-        outcomeRoute("fail", "Report that an attempt failed.", body: "LeaseError") { body throws(Problem) in
+        makeOutcomeRoute(action: "fail", summary: "Report that an attempt failed.", bodySchemaName: "LeaseError") {
+            body throws(Problem) in
             .failed(try LeaseParser.parseFailure(body))
         },
-        outcomeRoute(
-            "wait",
-            "Suspend a task until a delay elapses, a signal is sent or other tasks finish. This does not use a retry.",
-            body: "LeaseWait"
+        makeOutcomeRoute(
+            action: "wait",
+            summary:
+                "Suspend a task until a delay elapses, a signal is sent or other tasks finish. This does not use a retry.",
+            bodySchemaName: "LeaseWait"
         ) { body throws(Problem) in
             .suspended(try LeaseParser.parseSuspension(body))
         },
-        outcomeRoute("release", "Return a leased task to its queue. This does not use a retry.", body: nil) { _ in
+        makeOutcomeRoute(
+            action: "release", summary: "Return a leased task to its queue. This does not use a retry.",
+            bodySchemaName: nil
+        ) { _ in
             .released
         },
         Route(
@@ -85,14 +91,14 @@ enum LeaseRoutes {
             handler: { try await $0.handleReportProgress($1) }),
     ]
 
-    private static func outcomeRoute(
-        _ action: String, _ summary: String, body: String?,
-        _ outcome: @escaping @Sendable ([UInt8]) throws(Problem) -> LeaseOutcome
+    private static func makeOutcomeRoute(
+        action: String, summary: String, bodySchemaName: String?,
+        parseOutcome outcome: @escaping @Sendable ([UInt8]) throws(Problem) -> LeaseOutcome
     ) -> Route {
         Route(
             method: .post, path: "/api/leases/{lease}/\(action)", scope: .work, patternCheck: .lease,
             operation: Operation(
-                id: "\(action)Lease", summary: summary, parameters: [leaseParameter], body: body,
+                id: "\(action)Lease", summary: summary, parameters: [leaseParameter], body: bodySchemaName,
                 isBodyOptional: action == "complete",
                 responses: [
                     .init(
@@ -102,7 +108,7 @@ enum LeaseRoutes {
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .unavailable,
                 ]),
-            handler: { try await $0.handleReportOutcome($1, outcome) })
+            handler: { try await $0.handleReportOutcome($1, parseOutcome: outcome) })
     }
 
     private static let workerParameter = Operation.Parameter(
@@ -128,8 +134,8 @@ extension API {
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         var (leaseRequest, outcomes) = try LeaseParser.parseLeaseRequest(request.body)
         leaseRequest.info = try WorkerInfo(of: request.headers)
-        try requireWithinPatterns(leaseRequest)
-        try await requireWithinPatterns(outcomes.map(\.lease))
+        try requireTokenAllows(leaseRequest)
+        try await requireTokenAllows(outcomes.map(\.lease))
         outcomes = try await replacingForbiddenWaitsWithFailures(outcomes)
         var settled =
             outcomes.isEmpty
@@ -140,7 +146,8 @@ extension API {
             settled.tasks = []
         }
         let verdicts = verdictDocuments(settled.verdicts, for: outcomes)
-        // The worker will send these outcomes again, so their tasks must not go to another worker meanwhile.
+        // Keep the leases whose outcomes could not be recorded. The worker will resend those outcomes, so the tasks
+        // must not go to another worker in the meantime.
         for (outcome, verdict) in zip(outcomes, settled.verdicts) {
             if case .unavailable = verdict, leaseRequest.heldLeases?.contains(outcome.lease) == false {
                 leaseRequest.heldLeases?.append(outcome.lease)
@@ -163,10 +170,11 @@ extension API {
             }
             if restrictedToken != nil { authenticator?.recentLeases.recordLeases(tasks) }
             let size = tasks.reduce(512) { $0 + 1024 + $1.spec.payload.count }
-            return jsonResponse(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reserving: size)
+            return jsonResponse(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reservingBytes: size)
         case .tooManyTypes: throw Problem.tooManyTypes
         case .unavailable(let reason):
-            // The verdicts on the reported outcomes must reach the worker even though leasing failed.
+            // Respond with success although leasing failed, because the worker must learn whether its outcomes were
+            // recorded.
             guard verdicts.isEmpty else { return jsonResponse(LeasesDocument([], stopped: [], verdicts: verdicts)) }
             throw Problem.unavailable("\(reason); try another node")
         }
@@ -188,11 +196,11 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         let outcomes = try LeaseParser.parseOutcomes(request.body)
-        try await requireWithinPatterns(outcomes.map(\.lease))
+        try await requireTokenAllows(outcomes.map(\.lease))
         let verdicts = verdictDocuments(
             await service.workers.reportOutcomes(try await replacingForbiddenWaitsWithFailures(outcomes)), for: outcomes
         )
-        return jsonResponse(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
+        return jsonResponse(VerdictsDocument(verdicts), reservingBytes: 256 * (verdicts.count + 1))
     }
 
     private func workerLease(from request: APIRequest) throws(Problem) -> WorkerLease {
@@ -205,7 +213,8 @@ extension API {
     }
 
     /// Handles `POST /api/leases/{lease}/complete`, `/fail`, `/wait` and `/release`.
-    func handleReportOutcome(_ request: APIRequest, _ outcome: ([UInt8]) throws(Problem) -> LeaseOutcome) async throws
+    func handleReportOutcome(_ request: APIRequest, parseOutcome outcome: ([UInt8]) throws(Problem) -> LeaseOutcome)
+        async throws
         -> Response
     {
         let lease = try workerLease(from: request)
@@ -235,7 +244,7 @@ extension API {
         guard let stopped = await service.workers.extendLeases([lease], by: leaseDuration) else {
             throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
-        if let reason = stopped.first?.reason { throw Problem.leaseNoLongerValid(lease, reason) }
+        if let reason = stopped.first?.reason { throw Problem.leaseNoLongerValid(lease, reason: reason) }
         return jsonResponse(ExtendedLeaseDocument(lease: lease, leaseDuration: leaseDuration))
     }
 
@@ -247,14 +256,14 @@ extension API {
         let update = try LeaseParser.parseProgress(request.body, of: lease.attempt, at: clock())
         switch await service.workers.reportProgress(update, for: lease) {
         case .recorded: return jsonResponse(RecordedProgressDocument(lease))
-        case .stop(let reason): throw Problem.leaseNoLongerValid(lease, reason)
+        case .stop(let reason): throw Problem.leaseNoLongerValid(lease, reason: reason)
         case nil: throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
     }
 }
 
 extension Problem {
-    fileprivate static func leaseNoLongerValid(_ lease: WorkerLease, _ reason: StoppedLease.Reason) -> Problem {
+    fileprivate static func leaseNoLongerValid(_ lease: WorkerLease, reason: StoppedLease.Reason) -> Problem {
         Problem(
             .leaseLost,
             "the lease on task \(lease.attempt.id) is no longer valid (\(reason.name)); stop working on the task",

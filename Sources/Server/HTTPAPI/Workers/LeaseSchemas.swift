@@ -8,7 +8,7 @@ import ApusViews
 extension Schemas {
     static let leaseSchemas: [String: JSONValue] = [
         "LeaseRequest": leaseRequest, "Leases": leases, "LeaseOutcomes": leaseOutcomes, "LeaseVerdict": leaseVerdict,
-        "LeaseVerdicts": object(["outcomes": array(reference("LeaseVerdict"))]), "LeaseResult": leaseResult,
+        "LeaseVerdicts": object(["outcomes": array(reference(toSchema: "LeaseVerdict"))]), "LeaseResult": leaseResult,
         "LeaseError": leaseError, "LeaseExtension": leaseExtension, "ExtendedLease": extendedLease,
         "LeaseProgress": leaseProgress, "NotedProgress": recordedProgress, "LeaseWait": leaseWait,
     ]
@@ -20,8 +20,8 @@ extension Schemas {
             "Seconds without a request from the worker after which its leases expire. This is independent of task timeouts.",
     ]
 
-    private static func boundedArray(_ items: JSONValue, upTo limit: Int) -> JSONValue {
-        array(items).with("maxItems", .integer(Int64(limit)))
+    private static func arraySchema(of itemSchema: JSONValue, maxItems: Int) -> JSONValue {
+        array(itemSchema).settingMember("maxItems", to: .integer(Int64(maxItems)))
     }
 
     static let leaseRequest: JSONValue = [
@@ -32,11 +32,12 @@ extension Schemas {
                 "description": "The worker's name. Each worker process must use a different name.",
             ],
             "task_types": described(
-                boundedArray(name, upTo: Limits.workerTypes), "The task types that the worker handles."),
+                arraySchema(of: name, maxItems: Limits.workerTypes), "The task types that the worker handles."),
             "queues": described(
                 nullable(
-                    boundedArray(
-                        ["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesPerWorker)),
+                    arraySchema(
+                        of: ["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"],
+                        maxItems: Limits.queuesPerWorker)),
                 "The queues to take tasks from. Defaults to all."),
             "max": [
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.leasesPerWorker)),
@@ -44,18 +45,18 @@ extension Schemas {
                     "Maximum number of leases to hold, including those in `holding`. Defaults to 1. Use 0 to renew leases without taking new tasks.",
             ],
             "wait": secondsSchema(
-                description: "Seconds to wait for a task if none is ready.", upTo: Limits.waitSeconds),
-            "lease_seconds": leaseDuration.with("default", .integer(Int64(Limits.leaseSeconds))),
+                description: "Seconds to wait for a task if none is ready.", maxSeconds: Limits.waitSeconds),
+            "lease_seconds": leaseDuration.settingMember("default", to: .integer(Int64(Limits.leaseSeconds))),
             "holding": described(
-                nullable(boundedArray(lease, upTo: Limits.leasesPerWorker)),
+                nullable(arraySchema(of: lease, maxItems: Limits.leasesPerWorker)),
                 "All leases that the worker holds. Its other leases are released immediately. If omitted, none are released."
             ),
             "outcomes": nullable(leaseOutcomes),
         ],
     ]
 
-    static let leaseOutcomes = boundedArray(
-        [
+    static let leaseOutcomes = arraySchema(
+        of: [
             "type": "object", "additionalProperties": false, "required": ["lease"],
             "oneOf": [
                 ["required": ["result"]], ["required": ["error"]], ["required": ["release"]], ["required": ["wait"]],
@@ -64,16 +65,16 @@ extension Schemas {
                 "lease": lease, "result": described([:], "Any JSON value."), "error": leaseError, "wait": leaseWait,
                 "release": ["const": true, "description": "Returns the task to its queue without using a retry."],
             ],
-        ], upTo: Limits.leasesPerWorker)
+        ], maxItems: Limits.leasesPerWorker)
 
     static let leaseWait: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
             "seconds": secondsSchema(
                 description: "Resume the task after this many seconds at the latest. Defaults to a year.",
-                upTo: Limits.horizonSeconds),
-            "signals": nullable(boundedArray(signalName, upTo: Limits.awaited)),
-            "tasks": nullable(boundedArray(uuid, upTo: Limits.awaited)),
+                maxSeconds: Limits.horizonSeconds),
+            "signals": nullable(arraySchema(of: signalName, maxItems: Limits.awaited)),
+            "tasks": nullable(arraySchema(of: uuid, maxItems: Limits.awaited)),
             "any": described(
                 nullable(boolean), "Resume as soon as any one of the signals or tasks is done. Defaults to false."),
             "checkpoint": described(
@@ -89,17 +90,18 @@ extension Schemas {
     static let leaseError: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "type": boundedString("A stable, machine-readable error type.", upTo: Limits.nameBytes),
+            "type": boundedStringSchema(
+                description: "A stable, machine-readable error type.", maxBytes: Limits.nameBytes),
             "message": described(nullable(string), "The error message. A long message is truncated in the middle."),
             "retryable": described(nullable(boolean), "Whether the task should be retried. Defaults to true."),
             "retry_after": secondsSchema(
-                description: "Seconds to wait before the retry.", upTo: Int(Limits.retryAfterMilliseconds / 1000)),
+                description: "Seconds to wait before the retry.", maxSeconds: Int(Limits.retryAfterMilliseconds / 1000)),
         ],
     ]
 
     static let leaseExtension: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["lease_seconds"],
-        "properties": ["lease_seconds": leaseDuration.with("type", "number")],
+        "properties": ["lease_seconds": leaseDuration.settingMember("type", to: "number")],
     ]
 
     static let leaseProgress: JSONValue = [

@@ -4,7 +4,7 @@ import ApusTaskLedger
 import HTTPTypes
 
 extension HTTPField.Name {
-    static let apusWorker = constant("Apus-Worker")
+    static let apusWorker = fromLiteral("Apus-Worker")
 }
 
 extension WorkerInfo {
@@ -14,31 +14,31 @@ extension WorkerInfo {
     /// Unknown members are ignored, and strings that are too long for a worker list are truncated.
     init(of headers: HTTPFields) throws(Problem) {
         self.init()
-        let members = try StructuredField.parseDictionary(.apusWorker, of: headers) ?? [:]
-        host = try Self.parseStringMember("host", members)
-        app = try Self.parseStringMember("app", members)
-        library = try Self.parseStringMember("library", members)
-        process = try Self.parseIntegerMember("pid", members, upTo: .max)
-        slots = try Self.parseIntegerMember("slots", members, upTo: UInt32(Limits.leasesPerWorker))
-        stuck = try Self.parseIntegerMember("stuck", members, upTo: UInt32(Limits.leasesPerWorker))
+        let members = try StructuredField.parseDictionary(header: .apusWorker, in: headers) ?? [:]
+        host = try Self.parseStringMember(named: "host", in: members)
+        app = try Self.parseStringMember(named: "app", in: members)
+        library = try Self.parseStringMember(named: "library", in: members)
+        process = try Self.parseIntegerMember(named: "pid", in: members, maximum: .max)
+        slots = try Self.parseIntegerMember(named: "slots", in: members, maximum: UInt32(Limits.leasesPerWorker))
+        stuck = try Self.parseIntegerMember(named: "stuck", in: members, maximum: UInt32(Limits.leasesPerWorker))
     }
 
     private static func parseStringMember(
-        _ name: String, _ members: [String: StructuredField.Value]
+        named name: String, in members: [String: StructuredField.Value]
     ) throws(Problem) -> String? {
         switch members[name] {
         case nil: return nil
         case .text(let text): return text.isEmpty ? nil : text.truncatedPrefix(maxBytes: Limits.workerInfoBytes)
-        default: throw .malformedHeader(.apusWorker, "\(name) must be a string, as in \(name)=\"...\"")
+        default: throw .malformedHeader(.apusWorker, detail: "\(name) must be a string, as in \(name)=\"...\"")
         }
     }
 
     private static func parseIntegerMember(
-        _ name: String, _ members: [String: StructuredField.Value], upTo limit: UInt32
+        named name: String, in members: [String: StructuredField.Value], maximum: UInt32
     ) throws(Problem) -> UInt32? {
         guard let value = members[name] else { return nil }
-        guard case .number(let number) = value, let number = UInt32(exactly: number), number <= limit else {
-            throw .malformedHeader(.apusWorker, "\(name) must be an integer from 0 to \(limit)")
+        guard case .number(let number) = value, let number = UInt32(exactly: number), number <= maximum else {
+            throw .malformedHeader(.apusWorker, detail: "\(name) must be an integer from 0 to \(maximum)")
         }
         return number
     }

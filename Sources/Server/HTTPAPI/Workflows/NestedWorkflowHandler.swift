@@ -27,14 +27,15 @@ public final class NestedWorkflowHandler: TaskHandler {
     /// Breaks the reference cycle between a node and this handler.
     package func detachFromAPI() { api.withLock { $0 = nil } }
 
-    /// The task's checkpoint, which links the task to its workflow. A new run keeps the checkpoint unless the task has
-    /// completed.
+    /// The task's checkpoint, which links the task to the workflow that it started. The checkpoint survives a manual
+    /// retry unless the task had completed.
     private struct Link: Codable {
         /// The digest of the task's payload. A retry with a different payload starts a new workflow.
         var payloadDigest: String
-        /// The run number in the workflow's idempotency key.
+        /// The run number that is part of the workflow's idempotency key. Each manual retry of the task starts a new
+        /// run.
         var keyRun: UInt32
-        /// The latest run that has submitted or retried the workflow.
+        /// The number of the task's latest run that submitted or retried the workflow.
         var run: UInt32
         var workflow: TaskID?
 
@@ -51,28 +52,31 @@ public final class NestedWorkflowHandler: TaskHandler {
         let digest = Fingerprint.digest(ofBytes: attempt.payload)
         let fresh = Link(
             payloadDigest: "\(digest.high).\(digest.low)", keyRun: attempt.token.run, run: attempt.token.run)
-        // Dropped: a checkpoint that is not a link is treated as missing.
+        // Dropped: the decoding error. A checkpoint that is not a `Link` is treated as missing.
         let saved = try? JSONDecoder().decode(Link.self, from: Data(attempt.checkpoint))
         var link = saved?.payloadDigest == fresh.payloadDigest ? saved ?? fresh : fresh
-        // Apus 1.2 saved no link, so the workflow is taken from the tasks that the attempt awaited.
+        // Apus 1.2 saved no checkpoint, so recover the workflow's ID from the task that this attempt was waiting for.
         if saved == nil, let awaited = attempt.awaited.last,
             awaited.outcome?.end != .completed || attempt.token.run == 1
         {
             link.workflow = awaited.id
         }
 
-        let id = if let known = link.workflow { known } else { try await submitWorkflow(attempt, link) }
+        let id =
+            if let known = link.workflow { known } else {
+                try await submitWorkflow(for: attempt, savingCheckpoint: link)
+            }
         link.workflow = id
         let outcome = attempt.awaited.last { $0.id == id }?.outcome
-        if outcome?.end == .completed { return try await collectResults(of: id) }
+        if outcome?.end == .completed { return try await collectResults(ofWorkflow: id) }
         if link.run < attempt.token.run {
-            switch try await sendRequest("POST", "/api/workflows/\(id)/retry").status {
+            switch try await sendRequest(method: "POST", path: "/api/workflows/\(id)/retry").status {
             case 202: link.run = attempt.token.run
             // The workflow is still running or has completed, so the attempt waits for its outcome.
             case 409 where outcome == nil: break
             default:
                 link = fresh
-                link.workflow = try await submitWorkflow(attempt, link)
+                link.workflow = try await submitWorkflow(for: attempt, savingCheckpoint: link)
             }
         } else if let outcome {
             let cause = outcome.failure.map { ": \($0.message)" } ?? ""
@@ -83,23 +87,24 @@ public final class NestedWorkflowHandler: TaskHandler {
         throw AttemptSuspended(Suspension(tasks: [link.workflow ?? id], checkpoint: try link.bytes))
     }
 
-    /// Submits the workflow and returns its ID. The link is saved first, so that a later run finds the workflow even if
-    /// this attempt ends right after the submission.
-    private func submitWorkflow(_ attempt: TaskAttempt, _ link: Link) async throws -> TaskID {
+    /// Submits the workflow and returns its ID. `link` is saved as the checkpoint first, so that a retry finds the
+    /// workflow even if this attempt ends right after the submission.
+    private func submitWorkflow(for attempt: TaskAttempt, savingCheckpoint link: Link) async throws -> TaskID {
         try await attempt.saveCheckpoint(try link.bytes)
-        var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowKey(of: attempt.id, run: link.keyRun)]
+        var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowIdempotencyKey(of: attempt.id, run: link.keyRun)]
         headers["traceparent"] = attempt.spec.labels["traceparent"]
-        let response = try await fetchSuccessBody(
-            "POST", "/api/workflows", attempt.payload, headers, isInSaga: attempt.spec.saga != nil)
-        let id = JSONPullParser.value(at: ["id"], in: response).flatMap {
+        let response = try await fetchResponseBody(
+            method: "POST", path: "/api/workflows", body: attempt.payload, headers: headers,
+            isInSaga: attempt.spec.saga != nil)
+        let id = JSONPullParser.rawValue(atPath: ["id"], in: response).flatMap {
             TaskID(String(decoding: $0.dropFirst().dropLast(), as: UTF8.self))
         }
-        guard let id else { throw Self.handlerError(500, response) }
+        guard let id else { throw Self.handlerError(forStatusCode: 500, responseBody: response) }
         return id
     }
 
-    private func collectResults(of id: TaskID) async throws -> [UInt8] {
-        let document = Data(try await fetchSuccessBody("GET", "/api/workflows/\(id)"))
+    private func collectResults(ofWorkflow id: TaskID) async throws -> [UInt8] {
+        let document = Data(try await fetchResponseBody(method: "GET", path: "/api/workflows/\(id)"))
         let workflow = try JSONDecoder().decode(WorkflowDocument.self, from: document)
         let parents = Set(workflow.edges.map(\.from))
         let last = workflow.tasks.filter {
@@ -107,8 +112,8 @@ public final class NestedWorkflowHandler: TaskHandler {
         }
         var json = Array("{\"workflow\":\"\(id)\",\"results\":{".utf8)
         for step in last {
-            let task = try await fetchSuccessBody("GET", "/api/tasks/\(step.id)")
-            let result = JSONPullParser.value(at: ["result"], in: task) ?? Array("null".utf8)[...]
+            let task = try await fetchResponseBody(method: "GET", path: "/api/tasks/\(step.id)")
+            let result = JSONPullParser.rawValue(atPath: ["result"], in: task) ?? Array("null".utf8)[...]
             if json.last != UInt8(ascii: "{") { json.append(UInt8(ascii: ",")) }
             json += JSONWriter.encodedBytes(of: step.ref) + [UInt8(ascii: ":")] + result
             // The size is checked after each step, because a thousand results could total gigabytes.
@@ -123,13 +128,14 @@ public final class NestedWorkflowHandler: TaskHandler {
         return json + "}}".utf8
     }
 
-    private func fetchSuccessBody(
-        _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:],
+    private func fetchResponseBody(
+        method: String, path: String, body: [UInt8] = [], headers: [String: String] = [:],
         isInSaga: Bool = false
     ) async throws -> [UInt8] {
-        let response = try await sendRequest(method, path, body, headers, isInSaga: isInSaga)
+        let response = try await sendRequest(
+            method: method, path: path, body: body, headers: headers, isInSaga: isInSaga)
         guard response.status == 200 || response.status == 202 else {
-            throw Self.handlerError(response.status, response.body)
+            throw Self.handlerError(forStatusCode: response.status, responseBody: response.body)
         }
         return response.body
     }
@@ -137,19 +143,20 @@ public final class NestedWorkflowHandler: TaskHandler {
     /// Sends a request to the in-process API. If the cluster is temporarily unavailable, the attempt is suspended for a
     /// second without using a retry, and the next attempt repeats the request.
     private func sendRequest(
-        _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:],
+        method: String, path: String, body: [UInt8] = [], headers: [String: String] = [:],
         isInSaga: Bool = false
     ) async throws -> (status: Int, body: [UInt8]) {
         let api = api.withLock { isInSaga ? $0?.inSaga : $0 }
-        guard let response = await api?.sendRequest(method, path, body, headers: headers), response.status != 503,
+        guard let response = await api?.sendRequest(method: method, path: path, body: body, headers: headers),
+            response.status != 503,
             response.status != 504
         else { throw AttemptSuspended(Suspension(delay: 1000)) }
         return response
     }
 
-    private static func handlerError(_ status: Int, _ body: [UInt8]) -> HandlerError {
+    private static func handlerError(forStatusCode status: Int, responseBody body: [UInt8]) -> HandlerError {
         let detail =
-            // Dropped: a body that is not a problem document has no detail.
+            // Dropped: the decoding error. The message then falls back to the HTTP status.
             (try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)))?.detail ?? "HTTP status \(status)"
         return HandlerError(type: "workflow_refused", message: detail, isRetryable: status != 422 && status != 410)
     }

@@ -8,64 +8,71 @@ enum RetryRequestParser {
     /// is ignored, for compatibility with earlier releases.
     static func parseTaskPayload(of request: APIRequest) throws(Problem) -> [UInt8]? {
         guard request.body.first(where: { $0 > 0x20 }) == UInt8(ascii: "{") else { return nil }
-        return try parseBody(request) { reader throws(JSONError) in try readPayload("", &reader) }
+        return try parseBody(of: request) { reader throws(JSONError) in try readPayload(at: "", from: &reader) }
     }
 
     /// Returns the new step payloads for a workflow retry. Empty if the request has no body.
     static func parseStepPayloads(of request: APIRequest) throws(Problem) -> [NewPayload] {
         guard !request.body.isEmpty else { return [] }
-        return try parseBody(request) { reader throws(JSONError) in
-            guard try reader.expectRootObject(describedAs: "an object with \"tasks\"") else { return [] }
+        return try parseBody(of: request) { reader throws(JSONError) in
+            guard try reader.validateRootIsObject(describedAs: "an object with \"tasks\"") else { return [] }
             try reader.parser.beginObject()
             var members = FieldReader.Members(of: ["tasks"])
             var payloads: [NewPayload] = []
             while let (_, fieldPointer) = try reader.nextMember(&members) {
-                payloads = try readStepPayloads(fieldPointer, &reader)
+                payloads = try readStepPayloads(at: fieldPointer, from: &reader)
             }
             return payloads
         }
     }
 
-    private static func readStepPayloads(_ pointer: String, _ reader: inout FieldReader) throws(JSONError)
+    private static func readStepPayloads(at jsonPointer: String, from reader: inout FieldReader) throws(JSONError)
         -> [NewPayload]
     {
-        guard try reader.expectValue(of: .object, pointer, "an object keyed by step ref") else { return [] }
+        guard try reader.validateNextValueKind(.object, at: jsonPointer, describedAs: "an object keyed by step ref")
+        else { return [] }
         try reader.parser.beginObject()
         var payloads: [NewPayload] = []
         var isFirst = true
-        while let ref = try reader.parser.nextKey(isFirst: &isFirst) {
-            let fieldPointer = pointer + ApusHTTPAPI.pointerSegment(for: ref)
-            guard let payload = try readPayload(fieldPointer, &reader), payloads.count <= Limits.newPayloads else {
+        while let ref = try reader.parser.readNextKey(isFirst: &isFirst) {
+            let fieldPointer = jsonPointer + ApusHTTPAPI.jsonPointerSegment(for: ref)
+            guard let payload = try readPayload(at: fieldPointer, from: &reader), payloads.count <= Limits.newPayloads
+            else {
                 continue
             }
             if payloads.contains(where: { $0.ref == ref }) {
-                reader.reportError(fieldPointer, "must not appear more than once")
+                reader.reportError(at: fieldPointer, "must not appear more than once")
             }
             if !(1...Limits.nameBytes).contains(ref.utf8.count) {
-                reader.reportError(fieldPointer, "is not a valid step ref")
+                reader.reportError(at: fieldPointer, "is not a valid step ref")
             }
             payloads.append(NewPayload(ref: ref, payload: payload))
         }
         if payloads.count > Limits.newPayloads {
-            reader.reportError(pointer, "must list at most \(Limits.newPayloads) steps")
+            reader.reportError(at: jsonPointer, "must list at most \(Limits.newPayloads) steps")
         }
         if payloads.reduce(0, { $0 + $1.payload.count }) > Limits.workflowBytes {
-            reader.reportError(pointer, "must have at most \(Limits.workflowBytes) bytes of payloads in total")
+            reader.reportError(at: jsonPointer, "must have at most \(Limits.workflowBytes) bytes of payloads in total")
         }
         return payloads
     }
 
-    private static func readPayload(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> [UInt8]? {
-        guard try reader.expectValue(of: .object, pointer, "an object with \"payload\"", orNull: false) else {
+    private static func readPayload(at jsonPointer: String, from reader: inout FieldReader) throws(JSONError)
+        -> [UInt8]?
+    {
+        guard
+            try reader.validateNextValueKind(
+                .object, at: jsonPointer, describedAs: "an object with \"payload\"", allowsNull: false)
+        else {
             return nil
         }
         try reader.parser.beginObject()
-        var members = FieldReader.Members(of: ["payload"], at: pointer)
+        var members = FieldReader.Members(of: ["payload"], at: jsonPointer)
         var payload: [UInt8]?
         while let (_, fieldPointer) = try reader.nextMember(&members) {
             let range = try reader.parser.skipValue()
             if range.count > Limits.payloadBytes {
-                reader.reportError(fieldPointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
+                reader.reportError(at: fieldPointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
             }
             payload = Array(reader.parser.bytes[range])
         }
@@ -73,17 +80,17 @@ enum RetryRequestParser {
     }
 
     private static func parseBody<Value>(
-        _ request: APIRequest, _ body: (inout FieldReader) throws(JSONError) -> Value
+        of request: APIRequest, using readValue: (inout FieldReader) throws(JSONError) -> Value
     ) throws(Problem) -> Value {
         // The media type of a tiny body is not checked, because scripts send `{}` with their tool's default type.
         if request.body.count > 4 { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
         var reader = FieldReader(JSONPullParser(request.body), limit: APILimits.reportedErrors)
         let value: Value
         do {
-            value = try body(&reader)
-            try reader.parser.expectEndOfInput()
+            value = try readValue(&reader)
+            try reader.parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
         guard reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "retry request") }
         return value

@@ -23,7 +23,7 @@ extension Operation.Parameter {
             .query(
                 "messages", Schemas.boolean,
                 "If true, list only pub/sub messages. If false, exclude them. By default, list both."),
-        ] + submissionTimeRange(of: "workflows")
+        ] + submissionTimeParameters(describing: "workflows")
 }
 
 extension API {
@@ -35,19 +35,19 @@ extension API {
         let statuses = parameters["status"]?.split(separator: ",") ?? []
         let document: WorkflowListDocument
         if statuses.contains("paused"), !statuses.contains("running") {
-            document = await pausedOrFinishedWorkflows(query)
+            document = await pausedOrFinishedWorkflows(matching: query)
         } else {
             let page = await service.tasks.tasks(matching: query)
             document = WorkflowListDocument(
                 page, progressByID: await service.workflows.workflowProgress(of: page.tasks))
         }
-        return jsonResponse(document, reserving: 256 + 512 * document.workflows.count)
+        return jsonResponse(document, reservingBytes: 256 + 512 * document.workflows.count)
     }
 
-    /// Lists the paused and finished workflows that match `query`. The paused state is derived from the step counts and
-    /// is not stored, so owners cannot filter by it.
-    private func pausedOrFinishedWorkflows(_ query: TaskQuery) async -> WorkflowListDocument {
-        var progressByID: [TaskID: WorkflowProgress] = [:]  // Bound: the workflows that one request scans.
+    /// Lists the paused and finished workflows that match `query`. This node does the filtering, because "paused" is
+    /// derived from step counts and is not a stored status that a query could match.
+    private func pausedOrFinishedWorkflows(matching query: TaskQuery) async -> WorkflowListDocument {
+        var progressByID: [TaskID: WorkflowProgress] = [:]  // Bound: at most one entry per workflow that this request scans.
         var unresponsiveOwners: [NodeName] = []
         var found = await fetchFilteredPage(of: query) { roots in
             let candidates = roots.filter { $0.status.isFinal || $0.spec.plan?.pausesOnFailure == true }
@@ -55,34 +55,34 @@ extension API {
             progressByID.merge(reported) { $1 }
             unresponsiveOwners += candidates.filter { !$0.status.isFinal && reported[$0.id] == nil }.compactMap(\.owner)
             return candidates.filter {
-                $0.status.isFinal || $0.unfinishedWorkflowStatus(reported[$0.id]?.steps) == "paused"
+                $0.status.isFinal || $0.unfinishedWorkflowStatus(stepCounts: reported[$0.id]?.steps) == "paused"
             }
         }
         found.missing = Set(found.missing + unresponsiveOwners).sorted()
         return WorkflowListDocument(found, progressByID: progressByID)
     }
 
-    /// Builds the query for a workflow list. The query has no scan budget, so that a running workflow is found behind
-    /// any number of newer tasks.
+    /// Builds the query for a workflow list. The query has no scan limit, so that a running workflow is found however
+    /// many newer tasks exist.
     private func parseWorkflowQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery()
         query.listsWorkflows = true
         for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
             guard let status = workflowStatuses.first(where: { $0.key == name })?.value else {
                 let names = workflowStatuses.map(\.key).joined(separator: ", ")
-                throw Problem.invalid("?status", "must be one or more of \(names), got \(quoted(name))")
+                throw Problem.invalid(at: "?status", "must be one or more of \(names), got \(quoted(name))")
             }
             query.statuses.insert(status)
         }
         if let text = parameters["text"], !text.isEmpty {
             guard text.utf8.count <= Limits.errorFilterBytes else {
-                throw Problem.invalid("?text", "must be at most \(Limits.errorFilterBytes) bytes")
+                throw Problem.invalid(at: "?text", "must be at most \(Limits.errorFilterBytes) bytes")
             }
             query.text = text
         }
         if let flagText = parameters["messages"] {
             guard let isOfMessages = Bool(flagText) else {
-                throw Problem.invalid("?messages", "must be true or false, got \(quoted(flagText))")
+                throw Problem.invalid(at: "?messages", "must be true or false, got \(quoted(flagText))")
             }
             query.listsMessages = isOfMessages
         }

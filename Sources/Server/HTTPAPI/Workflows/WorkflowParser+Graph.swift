@@ -5,59 +5,67 @@ import ApusTaskLedger
 
 /// Builds the dependency graph of the parsed steps: resolves refs to step indices, and rejects cycles.
 extension WorkflowParser {
-    mutating func buildDraft(_ known: [String: TaskID]) -> WorkflowDraft {
-        if hasTaskList, hasChain { reportError("/chain", "cannot be combined with \"tasks\"") }
+    mutating func buildDraft(existingStepIDs: [String: TaskID]) -> WorkflowDraft {
+        if hasTaskList, hasChain { reportError(atJSONPointer: "/chain", detail: "cannot be combined with \"tasks\"") }
         if tasks.isEmpty, errors.isEmpty, !isLast {
-            reportError(hasChain ? "/chain" : "/tasks", "must have at least one task")
+            reportError(atJSONPointer: hasChain ? "/chain" : "/tasks", detail: "must have at least one task")
         }
         if var last = gatherStep {
             let needed = Set(tasks.flatMap(\.dependsOn))
-            let leaves = tasks.map(\.ref).filter { !needed.contains($0) }
+            let leafRefs = tasks.map(\.ref).filter { !needed.contains($0) }
             if last.dependsOn.isEmpty, last.afterGroup == nil {
-                if leaves.count > Limits.dependencies {
-                    groupLeaves(Set(leaves), for: &last)
+                if leafRefs.count > Limits.dependencies {
+                    moveLeafStepsIntoGroup(Set(leafRefs), awaitedBy: &last)
                 } else {
-                    last.dependsOn = leaves
+                    last.dependsOn = leafRefs
                 }
             }
             if last.gather == nil, !last.dependsOn.isEmpty { last.gather = .all }
             tasks.append(last)
             if tasks.count > Limits.workflowTasks {
                 reportError(
-                    "/gather",
-                    "exceeds the limit of \(Limits.workflowTasks) tasks per workflow, which includes the gather task")
+                    atJSONPointer: "/gather",
+                    detail:
+                        "exceeds the limit of \(Limits.workflowTasks) tasks per workflow, which includes the gather task"
+                )
             }
         }
         if hasMore {
             let gate = TaskSpec(type: TaskSpec.waitType, expiry: Limits.lastPartTimeoutMilliseconds)
             tasks.append(UnresolvedStep(ref: TaskSpec.gateRef, spec: gate, pointer: "/more"))
             if tasks.count > Limits.workflowTasks {
-                reportError("/more", "limits the first part of a workflow to \(Limits.workflowTasks - 1) tasks")
+                reportError(
+                    atJSONPointer: "/more",
+                    detail: "limits the first part of a workflow to \(Limits.workflowTasks - 1) tasks")
             }
         }
-        checkGroups()
+        validateStepGroups()
         var stepIndices: [String: Int] = [:]
-        tasks.removeAll { known[$0.ref] != nil }
+        tasks.removeAll { existingStepIDs[$0.ref] != nil }
         for (stepIndex, task) in tasks.enumerated() where !task.ref.isEmpty {
             if stepIndices[task.ref] != nil {
                 reportError(
-                    task.pointer + "/ref", "must be unique, but another step also has the ref \(quoted(task.ref))")
+                    atJSONPointer: task.pointer + "/ref",
+                    detail: "must be unique, but another step also has the ref \(quoted(task.ref))")
             }
             stepIndices[task.ref] = stepIndices[task.ref] ?? stepIndex
         }
         var steps: [WorkflowDraft.Step] = []
-        for task in tasks { steps.append(buildStep(task, stepIndices, known)) }
+        for task in tasks {
+            steps.append(buildStep(from: task, stepIndicesByRef: stepIndices, existingStepIDs: existingStepIDs))
+        }
         if errors.isEmpty, let cycle = findCycle(in: steps) {
             let path = cycle.map { steps[$0].ref }.joined(separator: " -> ")
-            reportError(tasks[cycle[0]].pointer + "/depends_on", "creates a dependency cycle: \(path)")
+            reportError(
+                atJSONPointer: tasks[cycle[0]].pointer + "/depends_on", detail: "creates a dependency cycle: \(path)")
         }
         return WorkflowDraft(name: name, plan: plan, steps: steps, callbackURL: callbackURL)
     }
 
-    /// Puts the leaf steps into a group for which the `gather` step waits. This is used when there are too many leaves
-    /// to list as dependencies.
-    private mutating func groupLeaves(_ leaves: Set<String>, for gather: inout UnresolvedStep) {
-        let stepIndices = tasks.indices.filter { leaves.contains(tasks[$0].ref) }
+    /// Puts the leaf steps (those that no step depends on) into one group, and makes the `gather` step wait for that
+    /// group. Used when there are too many leaf steps to list as dependencies.
+    private mutating func moveLeafStepsIntoGroup(_ leafRefs: Set<String>, awaitedBy gather: inout UnresolvedStep) {
+        let stepIndices = tasks.indices.filter { leafRefs.contains(tasks[$0].ref) }
         let arePlain = stepIndices.allSatisfy { stepIndex in
             tasks[stepIndex].compensation == nil && tasks[stepIndex].group == nil && tasks[stepIndex].afterGroup == nil
         }
@@ -65,8 +73,8 @@ extension WorkflowParser {
         if case .some(.some) = gather.gather { needsAll = false }
         guard arePlain, needsAll else {
             return reportError(
-                "/gather",
-                "would wait for \(leaves.count) steps; more than \(Limits.dependencies) are allowed "
+                atJSONPointer: "/gather",
+                detail: "would wait for \(leafRefs.count) steps; more than \(Limits.dependencies) are allowed "
                     + "only if all must complete and none uses \"compensate\", \"group\" or \"after_group\"")
         }
         for stepIndex in stepIndices { tasks[stepIndex].group = gather.ref }
@@ -74,57 +82,64 @@ extension WorkflowParser {
         gather.gather = nil
     }
 
-    private mutating func checkGroups() {
+    private mutating func validateStepGroups() {
         let groups = Set(tasks.compactMap(\.group))
-        if groups.count > Limits.workflowGroups { reportError("/tasks", WorkflowDraft.sizeLimitMessage) }
+        if groups.count > Limits.workflowGroups {
+            reportError(atJSONPointer: "/tasks", detail: WorkflowDraft.sizeLimitMessage)
+        }
         for task in tasks {
             if task.group != nil, task.compensation != nil {
                 reportError(
-                    task.pointer + "/compensate",
-                    "is not allowed on a step in a group; set it on the step that waits for the group")
+                    atJSONPointer: task.pointer + "/compensate",
+                    detail: "is not allowed on a step in a group; set it on the step that waits for the group")
             }
             guard let awaited = task.afterGroup else {
                 if task.groupTimeoutMilliseconds != nil {
-                    reportError(task.pointer + "/wait_at_most", "requires \"after_group\"")
+                    reportError(atJSONPointer: task.pointer + "/wait_at_most", detail: "requires \"after_group\"")
                 }
                 continue
             }
-            if task.group != nil { reportError(task.pointer + "/group", "cannot be combined with \"after_group\"") }
+            if task.group != nil {
+                reportError(atJSONPointer: task.pointer + "/group", detail: "cannot be combined with \"after_group\"")
+            }
             if task.spec?.isExternalWait == true {
                 reportError(
-                    task.pointer + "/after_group",
-                    "is not allowed for a task of type \(TaskSpec.waitType); add a step between the group and this task"
+                    atJSONPointer: task.pointer + "/after_group",
+                    detail:
+                        "is not allowed for a task of type \(TaskSpec.waitType); add a step between the group and this task"
                 )
             }
-            // The group's steps may be added later, by another part of the workflow or by a step that this step depends
-            // on.
+            // An empty group is an error only if it cannot get steps later, either from a further part of the workflow
+            // or from one of this step's dependencies.
             if !groups.contains(awaited), !isExtension, !hasMore, task.dependsOn.isEmpty {
                 let nearest = nearestName(to: awaited, among: groups.sorted()).map { "; did you mean \"\($0)\"?" }
                 reportError(
-                    task.pointer + "/after_group",
-                    "refers to the group \(quoted(awaited)), which has no steps" + (nearest ?? ""))
+                    atJSONPointer: task.pointer + "/after_group",
+                    detail: "refers to the group \(quoted(awaited)), which has no steps" + (nearest ?? ""))
             }
         }
     }
 
     private mutating func buildStep(
-        _ task: UnresolvedStep, _ stepIndices: [String: Int], _ known: [String: TaskID]
+        from task: UnresolvedStep, stepIndicesByRef stepIndices: [String: Int], existingStepIDs: [String: TaskID]
     ) -> WorkflowDraft.Step {
         var spec = task.spec ?? TaskSpec(type: "")
         var parents: [Int] = []
         for (position, name) in task.dependsOn.enumerated() where !name.isEmpty {
             if let stepIndex = stepIndices[name] {
                 parents.append(stepIndex)
-            } else if let id = known[name] ?? TaskID(name) {
-                // Two names can refer to the same task: its ref and its ID, or its ID in a different letter case.
+            } else if let id = existingStepIDs[name] ?? TaskID(name) {
+                // Different names can refer to the same task: a ref and an ID, or one ID in upper and lower case.
                 if spec.dependencies.parents.contains(id) {
-                    reportError("\(task.pointer)/depends_on/\(position)", "must not appear more than once")
+                    reportError(
+                        atJSONPointer: "\(task.pointer)/depends_on/\(position)",
+                        detail: "must not appear more than once")
                 }
                 spec.dependencies.parents.append(id)
             } else {
                 reportError(
-                    "\(task.pointer)/depends_on/\(position)",
-                    "refers to \(quoted(name)), which is not a step of this workflow"
+                    atJSONPointer: "\(task.pointer)/depends_on/\(position)",
+                    detail: "refers to \(quoted(name)), which is not a step of this workflow"
                         + (nearestName(to: name, among: stepIndices.keys.sorted()).map { "; did you mean \"\($0)\"?" }
                             ?? "")
                 )
@@ -143,16 +158,16 @@ extension WorkflowParser {
             if case .some(let count)? = task.gather {
                 if count > task.dependsOn.count {
                     reportError(
-                        task.pointer + "/gather",
-                        "must not exceed the number of dependencies (\(task.dependsOn.count)), got \(count)")
+                        atJSONPointer: task.pointer + "/gather",
+                        detail: "must not exceed the number of dependencies (\(task.dependsOn.count)), got \(count)")
                 }
                 spec.dependencies.needed = UInt16(count)
                 spec.dependencies.onFailure = task.policy ?? .fail
             }
         } else if task.gather != nil || task.policy != nil && task.afterGroup == nil {
             reportError(
-                task.pointer + (task.gather != nil ? "/gather" : "/on_dependency_failure"),
-                "requires at least one task in \"depends_on\"")
+                atJSONPointer: task.pointer + (task.gather != nil ? "/gather" : "/on_dependency_failure"),
+                detail: "requires at least one task in \"depends_on\"")
         }
         return WorkflowDraft.Step(ref: task.ref, spec: spec, parents: parents, compensation: task.compensation)
     }
@@ -191,6 +206,6 @@ extension WorkflowParser {
 }
 
 extension Limits {
-    /// The time within which the last part of a multi-part workflow must arrive (one day).
+    /// The time within which the last part of a workflow that is submitted in several parts must arrive (one day).
     fileprivate static let lastPartTimeoutMilliseconds: UInt64 = 86_400_000
 }

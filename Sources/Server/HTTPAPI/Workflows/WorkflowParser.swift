@@ -21,7 +21,7 @@ struct WorkflowParser {
         var signals: [String] = []
         var group: String?
         var afterGroup: String?
-        /// The value of `wait_at_most`: how long the step waits for `afterGroup`.
+        /// The value of `wait_at_most`: how long the step waits for the steps in `afterGroup`. Nil means no limit.
         var groupTimeoutMilliseconds: UInt64?
         /// The JSON pointer of the step in the request body.
         var pointer: String
@@ -39,7 +39,8 @@ struct WorkflowParser {
     }
 
     private let now: Timestamp
-    /// The cluster settings, which supply the type and queue defaults for omitted fields.
+    /// The cluster settings, which supply the type and queue defaults for omitted fields. If nil, no such defaults
+    /// apply.
     private let settings: ClusterSettings?
     /// Whether the request adds steps to an existing workflow.
     let isExtension: Bool
@@ -56,43 +57,46 @@ struct WorkflowParser {
     private(set) var hasMore = false
     /// Whether this request is the last part of a multi-part workflow.
     private(set) var isLast = false
-    /// The ID of the step that adds these steps, if any.
+    /// The ID of the existing step that is adding these steps to its workflow. Nil if the request has no `added_by`.
     private(set) var addedBy: TaskID?
 
     /// Parses the body. Throws only if the body is not valid JSON; `validatedDraft` reports the validation errors.
     ///
     /// - Parameters:
-    ///   - key: The value of the `Idempotency-Key` header.
+    ///   - idempotencyKey: The value of the `Idempotency-Key` header, or nil if the header is absent.
     ///   - settings: The cluster settings, which supply the type and queue defaults for omitted fields.
     init(
-        _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings?, isExtension: Bool
+        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings?, isExtension: Bool
     ) throws(Problem) {
         self.now = now
-        idempotencyFields = IdempotencyFields(header: key)
+        idempotencyFields = IdempotencyFields(header: idempotencyKey)
         self.settings = settings
         self.isExtension = isExtension
         do {
             var parser = JSONPullParser(body)
-            try readBody(&parser)
-            try parser.expectEndOfInput()
+            try readRequestBody(from: &parser)
+            try parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
     }
 
     /// Parses and validates a workflow.
     ///
-    /// - Parameter known: The IDs of the existing steps by ref, if the request adds steps to an existing workflow.
+    /// - Parameter existingStepIDs: The IDs of the workflow's existing steps, keyed by ref. Nil for a new workflow.
     static func parse(
-        _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings? = nil,
-        known: [String: TaskID]? = nil
+        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings? = nil,
+        existingStepIDs: [String: TaskID]? = nil
     ) throws(Problem) -> WorkflowDraft {
-        var workflow = try WorkflowParser(body, now: now, key: key, settings: settings, isExtension: known != nil)
-        return try workflow.validatedDraft(body, known: known ?? [:])
+        var workflow = try WorkflowParser(
+            body, now: now, idempotencyKey: idempotencyKey, settings: settings, isExtension: existingStepIDs != nil)
+        return try workflow.validatedDraft(requestBody: body, existingStepIDs: existingStepIDs ?? [:])
     }
 
     /// Returns the validation errors in the payload of a nested workflow task.
-    static func errors(inNested body: [UInt8], now: Timestamp, settings: ClusterSettings?) -> [ProblemDocument.Item] {
+    static func validationErrors(inNestedWorkflow body: [UInt8], now: Timestamp, settings: ClusterSettings?)
+        -> [ProblemDocument.Item]
+    {
         do {
             let draft = try parse(body, now: now, settings: settings)
             guard draft.idempotency != nil || draft.steps.last?.ref == TaskSpec.gateRef else { return [] }
@@ -104,54 +108,58 @@ struct WorkflowParser {
         }
     }
 
-    /// All refs that the parsed steps define or depend on, sorted.
+    /// The sorted refs (step names) that the parsed steps define or depend on.
     var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.dependsOn }).sorted() }
 
-    /// Builds the draft, or throws a problem that lists all validation errors.
+    /// Builds the workflow draft, or throws a problem that lists all validation errors.
     ///
-    /// - Parameter known: The steps that the workflow already has. They are left out of the draft, but new steps may
-    ///   depend on them.
-    mutating func validatedDraft(_ body: [UInt8], known: [String: TaskID]) throws(Problem) -> WorkflowDraft {
-        var draft = buildDraft(known)
+    /// - Parameter existingStepIDs: The IDs of the workflow's existing steps, keyed by ref. These steps are left out of
+    ///   the draft, but new steps may depend on them.
+    mutating func validatedDraft(requestBody body: [UInt8], existingStepIDs: [String: TaskID]) throws(Problem)
+        -> WorkflowDraft
+    {
+        var draft = buildDraft(existingStepIDs: existingStepIDs)
         // Two workflow submissions count as the same request only if their bytes are equal.
-        draft.idempotency = idempotencyFields.idempotency(of: Fingerprint.digest(ofBytes: body))
-        if let problem = idempotencyFields.problem { reportError(problem.pointer, problem.detail) }
+        draft.idempotency = idempotencyFields.idempotencySettings(bodyDigest: Fingerprint.digest(ofBytes: body))
+        if let problem = idempotencyFields.problem {
+            reportError(atJSONPointer: problem.pointer, detail: problem.detail)
+        }
         guard errors.isEmpty else { throw Problem.invalid(errors, in: "workflow", effect: "nothing was accepted") }
         guard draft.cost <= Limits.workflowBytes else {
             throw Problem.invalid(
-                "/tasks", "must be at most \(Limits.workflowBytes) bytes in total, got about \(draft.cost)")
+                at: "/tasks", "must be at most \(Limits.workflowBytes) bytes in total, got about \(draft.cost)")
         }
         return draft
     }
 
-    mutating func reportError(_ pointer: String, _ detail: String) {
+    mutating func reportError(atJSONPointer pointer: String, detail: String) {
         guard errors.count < APILimits.reportedErrors else { return }
         errors.append(ProblemDocument.Item(pointer: pointer, detail: detail))
     }
 
     // MARK: Top-level fields
 
-    private mutating func readBody(_ parser: inout JSONPullParser) throws(JSONError) {
+    private mutating func readRequestBody(from parser: inout JSONPullParser) throws(JSONError) {
         let kind = try parser.peekValueKind()
         guard kind == .object else {
             try parser.skipValue()
-            return reportError("", "must be an object with \"tasks\", got \(kind.name)")
+            return reportError(atJSONPointer: "", detail: "must be an object with \"tasks\", got \(kind.name)")
         }
         try parser.beginObject()
         var isFirst = true
         var seenKeys: Set<String> = []
-        while let key = try parser.nextKey(isFirst: &isFirst) {
-            let pointer = ApusHTTPAPI.pointerSegment(for: key)
+        while let key = try parser.readNextKey(isFirst: &isFirst) {
+            let pointer = ApusHTTPAPI.jsonPointerSegment(for: key)
             guard seenKeys.insert(key).inserted else {
                 try parser.skipValue()
-                reportError(pointer, "must not appear more than once")
+                reportError(atJSONPointer: pointer, detail: "must not appear more than once")
                 continue
             }
             if try parser.peekValueKind() == .null {
                 try parser.skipValue()
                 continue
             }
-            try readMember(key, pointer, &parser)
+            try readTopLevelField(named: key, atJSONPointer: pointer, from: &parser)
         }
     }
 
@@ -160,46 +168,48 @@ struct WorkflowParser {
         "idempotency_window", "callback_url", "more",
     ]
 
-    private mutating func readMember(
-        _ key: String, _ pointer: String, _ parser: inout JSONPullParser
+    private mutating func readTopLevelField(
+        named key: String, atJSONPointer pointer: String, from parser: inout JSONPullParser
     ) throws(JSONError) {
         var reader = FieldReader(parser, limit: APILimits.reportedErrors)
         let isForExtension = key == "last" || key == "added_by"
         let isAllowed = isExtension ? key == "tasks" || isForExtension : !isForExtension
         switch isAllowed ? key : "" {
-        case "more": hasMore = try reader.readBool(pointer) ?? false
-        case "last": isLast = try reader.readBool(pointer) ?? false
+        case "more": hasMore = try reader.readBool(at: pointer) ?? false
+        case "last": isLast = try reader.readBool(at: pointer) ?? false
         case "added_by":
-            guard let text = try reader.readString(pointer) else { break }
+            guard let text = try reader.readString(at: pointer) else { break }
             addedBy = TaskID(text)
-            if addedBy == nil { reader.reportError(pointer, "must be the task ID of a step, got \(quoted(text))") }
+            if addedBy == nil { reader.reportError(at: pointer, "must be the task ID of a step, got \(quoted(text))") }
         case "name":
-            name = try reader.readString(pointer)
+            name = try reader.readString(at: pointer)
             if let name, !(1...Limits.metadataValueBytes).contains(name.utf8.count) {
-                reader.reportError(pointer, "must be 1 to \(Limits.metadataValueBytes) bytes long")
+                reader.reportError(at: pointer, "must be 1 to \(Limits.metadataValueBytes) bytes long")
             }
         case "on_task_failure":
-            guard let word = try reader.readKeyword(pointer, of: ["stop", "continue", "pause"]) else { break }
+            guard let word = try reader.readKeyword(at: pointer, allowedValues: ["stop", "continue", "pause"]) else {
+                break
+            }
             plan.stopsOnFailure = word == "stop"
             plan.pausesOnFailure = word == "pause"
-        case "idempotency_key": try idempotencyFields.readKey(pointer, &reader)
-        case "idempotency_window": try idempotencyFields.readWindow(pointer, &reader)
-        case "callback_url": callbackURL = try reader.readURL(pointer)
+        case "idempotency_key": try idempotencyFields.readKey(at: pointer, from: &reader)
+        case "idempotency_window": try idempotencyFields.readWindow(at: pointer, from: &reader)
+        case "callback_url": callbackURL = try reader.readURL(at: pointer)
         case "tasks", "chain":
             if key == "chain" { hasChain = true } else { hasTaskList = true }
-            guard try reader.expectValue(of: .array, pointer, "an array of tasks") else { break }
+            guard try reader.validateNextValueKind(.array, at: pointer, describedAs: "an array of tasks") else { break }
             parser = reader.parser
-            return try readTasks(pointer, isChain: key == "chain", &parser)
+            return try readSteps(atJSONPointer: pointer, isChain: key == "chain", from: &parser)
         case "gather":
-            guard try reader.expectValue(of: .object, pointer) else { break }
+            guard try reader.validateNextValueKind(.object, at: pointer) else { break }
             parser = reader.parser
-            gatherStep = try readTask(pointer, defaultRef: "gather", &parser)
+            gatherStep = try readStep(atJSONPointer: pointer, defaultRef: "gather", from: &parser)
             return
         case "on_success", "on_failure", "always":
-            guard try reader.expectValue(of: .object, pointer) else { break }
+            guard try reader.validateNextValueKind(.object, at: pointer) else { break }
             parser = reader.parser
             let occasion = WorkflowPlan.Occasion.allCases.first { $0.name == key }
-            if let followUp = try readFollowUp(pointer, &parser), let occasion {
+            if let followUp = try readFollowUpTask(atJSONPointer: pointer, from: &parser), let occasion {
                 plan.callbacks.append(WorkflowPlan.Callback(occasion, followUp))
             }
             return
@@ -207,17 +217,18 @@ struct WorkflowParser {
             try reader.parser.skipValue()
             if isExtension, Self.members.contains(key) {
                 reader.reportError(
-                    pointer, "is not allowed when adding to a workflow; use only \"tasks\", \"last\" and \"added_by\"")
+                    at: pointer,
+                    "is not allowed when adding to a workflow; use only \"tasks\", \"last\" and \"added_by\"")
             } else {
-                reader.reportUnknownField(key, pointer, among: Self.members)
+                reader.reportUnknownField(key, at: pointer, knownNames: Self.members)
             }
         }
         parser = reader.parser
-        for error in reader.errors { reportError(error.pointer, error.detail) }
+        for error in reader.errors { reportError(atJSONPointer: error.pointer, detail: error.detail) }
     }
 
-    private mutating func readTasks(
-        _ pointer: String, isChain: Bool, _ parser: inout JSONPullParser
+    private mutating func readSteps(
+        atJSONPointer pointer: String, isChain: Bool, from parser: inout JSONPullParser
     ) throws(JSONError) {
         try parser.beginArray()
         var isFirst = true
@@ -228,8 +239,9 @@ struct WorkflowParser {
                 try parser.skipValue()
                 if position == Limits.workflowTasks {
                     reportError(
-                        pointer,
-                        "must have at most \(Limits.workflowTasks) tasks; for more, put them in a \"group\" and submit the workflow in parts"
+                        atJSONPointer: pointer,
+                        detail:
+                            "must have at most \(Limits.workflowTasks) tasks; for more, put them in a \"group\" and submit the workflow in parts"
                     )
                 }
                 continue
@@ -237,13 +249,14 @@ struct WorkflowParser {
             let entry = "\(pointer)/\(position)"
             guard try parser.peekValueKind() == .object else {
                 try parser.skipValue()
-                reportError(entry, "must be an object with \"task_type\"")
+                reportError(atJSONPointer: entry, detail: "must be an object with \"task_type\"")
                 continue
             }
-            var task = try readTask(entry, defaultRef: isChain ? "\(position + 1)" : nil, &parser)
+            var task = try readStep(atJSONPointer: entry, defaultRef: isChain ? "\(position + 1)" : nil, from: &parser)
             if isChain, !task.dependsOn.isEmpty || !task.signals.isEmpty {
                 reportError(
-                    entry + "/depends_on", "is not allowed in a chain, where each step waits for the previous one")
+                    atJSONPointer: entry + "/depends_on",
+                    detail: "is not allowed in a chain, where each step waits for the previous one")
             }
             if isChain, let before = tasks.last { task.dependsOn = [before.ref] }
             tasks.append(task)
@@ -252,18 +265,22 @@ struct WorkflowParser {
 
     // MARK: Steps
 
-    /// Reads one step.
+    /// Reads one workflow step.
     ///
-    /// - Parameter defaultRef: The ref to use if the step has none. If nil, the step must set its own ref.
-    private mutating func readTask(
-        _ pointer: String, defaultRef: String?, _ parser: inout JSONPullParser
+    /// - Parameter defaultRef: The ref (step name) to use if the step has none. If nil, the step must set its own ref.
+    private mutating func readStep(
+        atJSONPointer pointer: String, defaultRef: String?, from parser: inout JSONPullParser
     ) throws(JSONError) -> UnresolvedStep {
         var step = UnresolvedStep(ref: "", pointer: pointer)
-        let taskJSON = try extractWorkflowFields(pointer, &parser, into: &step)
+        let taskJSON = try extractWorkflowFields(atJSONPointer: pointer, from: &parser, into: &step)
         if step.ref.isEmpty {
-            if let defaultRef { step.ref = defaultRef } else { reportError(pointer + "/ref", "is required") }
+            if let defaultRef {
+                step.ref = defaultRef
+            } else {
+                reportError(atJSONPointer: pointer + "/ref", detail: "is required")
+            }
         }
-        step.spec = try parseTaskSpec(from: taskJSON, pointer)
+        step.spec = try parseTaskSpec(from: taskJSON, atJSONPointer: pointer)
         return step
     }
 
@@ -271,14 +288,14 @@ struct WorkflowParser {
     ///
     /// - Returns: A JSON object with the remaining fields, which describe an ordinary task.
     private mutating func extractWorkflowFields(
-        _ pointer: String, _ parser: inout JSONPullParser, into step: inout UnresolvedStep
+        atJSONPointer pointer: String, from parser: inout JSONPullParser, into step: inout UnresolvedStep
     ) throws(JSONError) -> [UInt8] {
         var taskJSON: [UInt8] = [UInt8(ascii: "{")]
         try parser.beginObject()
         var isFirst = true
         var seenKeys: Set<String> = []
-        while let key = try parser.nextKey(isFirst: &isFirst) {
-            let member = pointer + ApusHTTPAPI.pointerSegment(for: key)
+        while let key = try parser.readNextKey(isFirst: &isFirst) {
+            let member = pointer + ApusHTTPAPI.jsonPointerSegment(for: key)
             guard Self.workflowOnlyFields.contains(key) else {
                 let range = try parser.skipValue()
                 if taskJSON.count > 1 { taskJSON.append(UInt8(ascii: ",")) }
@@ -287,34 +304,37 @@ struct WorkflowParser {
             }
             guard seenKeys.insert(key).inserted else {
                 try parser.skipValue()
-                reportError(member, "must not appear more than once")
+                reportError(atJSONPointer: member, detail: "must not appear more than once")
                 continue
             }
             var reader = FieldReader(parser, limit: APILimits.reportedErrors)
             switch key {
             case "ref":
-                if let ref = try reader.readString(member) {
+                if let ref = try reader.readString(at: member) {
                     if (1...Limits.nameBytes).contains(ref.utf8.count) {
                         step.ref = ref
                     } else {
-                        reader.reportError(member, "must be 1 to \(Limits.nameBytes) bytes long")
+                        reader.reportError(at: member, "must be 1 to \(Limits.nameBytes) bytes long")
                     }
                 }
-            case "depends_on": step.dependsOn = try readDependencyNames(member, &reader, signals: &step.signals)
-            case "group": step.group = try reader.readBoundedString(member, upTo: Limits.nameBytes)
-            case "after_group": step.afterGroup = try reader.readBoundedString(member, upTo: Limits.nameBytes)
+            case "depends_on":
+                step.dependsOn = try readDependencyNames(
+                    atJSONPointer: member, from: &reader, appendingSignalsTo: &step.signals)
+            case "group": step.group = try reader.readBoundedString(at: member, maxBytes: Limits.nameBytes)
+            case "after_group": step.afterGroup = try reader.readBoundedString(at: member, maxBytes: Limits.nameBytes)
             case "wait_at_most":
-                step.groupTimeoutMilliseconds = try reader.readDuration(member, upTo: Limits.horizonSeconds)
-            case "on_dependency_failure": step.policy = try reader.readEnumCase(member, \.name)
-            case "gather", "policy": step.gather = try readGatherPolicy(member, &reader)
+                step.groupTimeoutMilliseconds = try reader.readSecondsAsMilliseconds(
+                    at: member, maxSeconds: Limits.horizonSeconds)
+            case "on_dependency_failure": step.policy = try reader.readEnumCase(at: member, nameOfCase: \.name)
+            case "gather", "policy": step.gather = try readGatherPolicy(atJSONPointer: member, from: &reader)
             default:
-                guard try reader.expectValue(of: .object, member) else { break }
+                guard try reader.validateNextValueKind(.object, at: member) else { break }
                 parser = reader.parser
-                step.compensation = try readFollowUp(member, &parser)
+                step.compensation = try readFollowUpTask(atJSONPointer: member, from: &parser)
                 reader.parser = parser
             }
             parser = reader.parser
-            for error in reader.errors { reportError(error.pointer, error.detail) }
+            for error in reader.errors { reportError(atJSONPointer: error.pointer, detail: error.detail) }
         }
         return taskJSON + [UInt8(ascii: "}")]
     }
@@ -323,9 +343,9 @@ struct WorkflowParser {
     ///
     /// - Returns: The refs and task IDs, with an empty string at the position of each signal.
     private func readDependencyNames(
-        _ pointer: String, _ reader: inout FieldReader, signals: inout [String]
+        atJSONPointer pointer: String, from reader: inout FieldReader, appendingSignalsTo: inout [String]
     ) throws(JSONError) -> [String] {
-        guard try reader.expectValue(of: .array, pointer, "an array of refs") else { return [] }
+        guard try reader.validateNextValueKind(.array, at: pointer, describedAs: "an array of refs") else { return [] }
         try reader.parser.beginArray()
         var names: [String] = []
         var isFirst = true
@@ -333,75 +353,82 @@ struct WorkflowParser {
             guard names.count < Limits.dependencies else {
                 try reader.parser.skipValue()
                 if names.count == Limits.dependencies {
-                    reader.reportError(pointer, "must list at most \(Limits.dependencies) tasks")
+                    reader.reportError(at: pointer, "must list at most \(Limits.dependencies) tasks")
                     names.append("")
                 }
                 continue
             }
             let entry = "\(pointer)/\(names.count)"
             if try reader.parser.peekValueKind() == .object {
-                let signal = try reader.readSignalDependency(entry)
-                if let signal, signals.contains(signal) { reader.reportError(entry, "must not appear more than once") }
-                if let signal { signals.append(signal) }
+                let signal = try reader.readSignalDependency(at: entry)
+                if let signal, appendingSignalsTo.contains(signal) {
+                    reader.reportError(at: entry, "must not appear more than once")
+                }
+                if let signal { appendingSignalsTo.append(signal) }
                 names.append("")
                 continue
             }
-            let name = try reader.readString(entry, "a step ref") ?? ""
-            if names.contains(name) { reader.reportError(entry, "must not appear more than once") }
+            let name = try reader.readString(at: entry, describedAs: "a step ref") ?? ""
+            if names.contains(name) { reader.reportError(at: entry, "must not appear more than once") }
             names.append(name)
         }
         return names
     }
 
-    private func readGatherPolicy(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> Gather? {
+    private func readGatherPolicy(atJSONPointer pointer: String, from reader: inout FieldReader) throws(JSONError)
+        -> Gather?
+    {
         if try reader.parser.peekValueKind() == .number {
-            return try reader.readInteger(pointer, in: 1...Limits.dependencies).map { .some($0) }
+            return try reader.readInteger(at: pointer, in: 1...Limits.dependencies).map { .some($0) }
         }
-        switch try reader.readKeyword(pointer, of: ["all", "any"]) {
+        switch try reader.readKeyword(at: pointer, allowedValues: ["all", "any"]) {
         case "all": return .all
         case "any": return .some(1)
         default: return nil
         }
     }
 
-    private mutating func parseTaskSpec(from json: [UInt8], _ pointer: String) throws(JSONError) -> TaskSpec? {
+    private mutating func parseTaskSpec(from json: [UInt8], atJSONPointer pointer: String) throws(JSONError)
+        -> TaskSpec?
+    {
         var parser = JSONPullParser(json)
         switch try SubmissionParser.parse(&parser, now: now, settings: settings) {
         case .spec(let spec):
             guard spec.homeShard == nil else {
                 reportError(
-                    pointer,
-                    "must not set " + (spec.unique == nil ? "" : "\"unique\", ")
+                    atJSONPointer: pointer,
+                    detail: "must not set " + (spec.unique == nil ? "" : "\"unique\", ")
                         + "\"idempotency_key\" or \"ordering_key\"; set the idempotency key on the workflow, "
                         + "and order steps with \"depends_on\"")
                 return nil
             }
             return spec
         case .invalid(let items):
-            for item in items { reportError(pointer + item.pointer, item.detail) }
+            for item in items { reportError(atJSONPointer: pointer + item.pointer, detail: item.detail) }
             return nil
         }
     }
 
     /// Reads a callback or compensation task. Such a task is enqueued at an unknown later time, so it cannot set a
-    /// start time or expiry.
-    private mutating func readFollowUp(_ pointer: String, _ parser: inout JSONPullParser) throws(JSONError) -> FollowUp?
+    /// start time or expiry. Returns nil after reporting a validation error.
+    private mutating func readFollowUpTask(atJSONPointer pointer: String, from parser: inout JSONPullParser)
+        throws(JSONError) -> FollowUp?
     {
         let range = try parser.skipValue()
-        guard let spec = try parseTaskSpec(from: Array(parser.bytes[range]), pointer) else { return nil }
+        guard let spec = try parseTaskSpec(from: Array(parser.bytes[range]), atJSONPointer: pointer) else { return nil }
         let plain = TaskSpec(
             type: spec.type, payload: spec.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout)
         guard !spec.isExternalWait else {
             reportError(
-                pointer + "/task_type",
-                "cannot be \(TaskSpec.waitType) in a compensation or an on_success, on_failure or always task")
+                atJSONPointer: pointer + "/task_type",
+                detail: "cannot be \(TaskSpec.waitType) in a compensation or an on_success, on_failure or always task")
             return nil
         }
         guard spec == plain else {
             reportError(
-                pointer,
-                "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
+                atJSONPointer: pointer,
+                detail: "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
             return nil
         }
         return FollowUp(

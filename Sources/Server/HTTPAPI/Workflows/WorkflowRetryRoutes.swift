@@ -63,24 +63,25 @@ extension API {
             .resultExpired,
             "workflow \(id) has finished, and some of its steps are no longer stored; submit it "
                 + "again, and set \"on_task_failure\": \"pause\" to keep a workflow available for retry", id: id)
-        let outcome = try await mapLookupErrors(forWorkflow: id, gone: gone) {
+        let outcome = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
             // This lookup fails for a task that is not a workflow, which this route must not retry.
             _ = try await service.workflows.workflow(id)
-            try await requireCurrentFeatureLevel()
+            try await raiseClusterFeatureLevel()
             return try await service.tasks.applyChange(.retryWithPayloads(payloads), to: id)
         }
         if case .rejected(let decision, let root) = outcome {
-            throw workflowRetryProblem(for: decision, root, id, gone: gone)
+            throw workflowRetryProblem(for: decision, rootTask: root, workflowID: id, problemIfExpired: gone)
         }
-        // Dropped: the client needs to know that the workflow resumed, not why the lookup failed.
+        // Dropped: the lookup error. The retry succeeded, and the response below reports that to the client.
         guard let workflow = try? await service.workflows.workflow(id) else {
             throw Problem(.unconfirmed, "workflow \(id) has resumed, but its current state is unavailable", id: id)
         }
-        return jsonResponse(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
+        return jsonResponse(
+            WorkflowDocument(workflow), status: .accepted, reservingBytes: 512 + 512 * workflow.tasks.count)
     }
 
     private func workflowRetryProblem(
-        for decision: TaskChangeDecision, _ root: TaskSnapshot?, _ id: TaskID, gone: Problem
+        for decision: TaskChangeDecision, rootTask root: TaskSnapshot?, workflowID id: TaskID, problemIfExpired: Problem
     ) -> Problem {
         switch decision {
         case .completed, .ended:
@@ -98,9 +99,9 @@ extension API {
                 .wrongState,
                 "workflow \(id) has reached the limit of \(Limits.workflowRetries) retries; submit it again",
                 id: id)
-        case .notRetryable: gone
+        case .notRetryable: problemIfExpired
         case .noSuchFailedStep:
-            Problem.invalid("/tasks", "must list only failed steps of this workflow")
+            Problem.invalid(at: "/tasks", "must list only failed steps of this workflow")
         case .full:
             Problem(
                 .full, "the node that owns workflow \(id) has no capacity for more unfinished tasks; try again later",
@@ -118,10 +119,10 @@ extension API {
             .resultExpired,
             "the dependencies of task \(id) are no longer stored, because the task or its workflow has finished", id: id
         )
-        let page = try await mapLookupErrors(forTask: id, gone: gone) {
+        let page = try await mapLookupErrors(forTask: id, ifNoLongerStored: gone) {
             try await service.workflows.parents(of: id, after: query.before)
         }
         return jsonResponse(
-            ParentPageDocument(page), reserving: page.parents.reduce(64) { $0 + 128 + ($1.outcome?.cost ?? 0) })
+            ParentPageDocument(page), reservingBytes: page.parents.reduce(64) { $0 + 128 + ($1.outcome?.cost ?? 0) })
     }
 }

@@ -34,7 +34,8 @@ enum WorkflowRoutes {
             method: .get, path: "/api/workflows", scope: .read,
             operation: Operation(
                 id: "listWorkflows", summary: "List workflows across the cluster, newest first.",
-                parameters: Operation.Parameter.workflowFilters + Operation.Parameter.pagination(of: "Workflows"),
+                parameters: Operation.Parameter.workflowFilters
+                    + Operation.Parameter.paginationParameters(forListOf: "Workflows"),
                 responses: [.init(status: 200, description: "A page of workflows.", schema: "WorkflowList")],
                 problems: [.invalidInput]),
             handler: { try await $0.handleListWorkflows($1) }),
@@ -99,11 +100,12 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let key = try idempotencyKey(from: request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
-        var draft = try WorkflowParser.parse(request.body, now: clock(), key: key, settings: service.settings.lastSeen)
+        var draft = try WorkflowParser.parse(
+            request.body, now: clock(), idempotencyKey: key, settings: service.settings.lastSeen)
         if isInSaga { for position in draft.steps.indices { draft.steps[position].spec.saga = .outerWorkflow } }
         TraceParent(of: request.headers)?.addToMetadata(of: &draft)
         caller?.applyIdentity(to: &draft)
-        try await declareTypes(of: request)
+        try await registerDeclaredTaskTypes(in: request)
         switch await service.submission.submit(draft) {
         case .accepted(let accepted):
             guard let document = AcceptedWorkflowDocument(accepted, of: draft) else {
@@ -114,8 +116,8 @@ extension API {
             }
             return jsonResponse(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(document.id)"],
-                reserving: 256 + 128 * draft.steps.count)
-        case .repeated(let id): return try await replayedWorkflowResponse(id)
+                reservingBytes: 256 + 128 * draft.steps.count)
+        case .repeated(let id): return try await replayedSubmissionResponse(forWorkflow: id)
         case .rejected(.unknownParents(let positions), let step):
             let shift = step.map { draft.steps[$0].parents.count } ?? 0
             throw Problem(
@@ -134,19 +136,19 @@ extension API {
                 headers: [.location: "/api/workflows/\(id)"])
         case .rejected(let rejection, _): throw submissionProblem(for: rejection, taskType: "")
         case .unknownTaskTypes(let types, let nearest):
-            throw unknownTypesProblem(types, nearest)
+            throw unknownTypesProblem(types, suggestedType: nearest)
         }
     }
 
-    /// Returns the response for a workflow that an earlier request with the same idempotency key submitted.
-    private func replayedWorkflowResponse(_ id: TaskID) async throws -> Response {
+    /// Returns the response to a repeated submission, whose idempotency key already created the workflow `id`.
+    private func replayedSubmissionResponse(forWorkflow id: TaskID) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
         do {
             let workflow = try await service.workflows.workflow(id)
             return jsonResponse(
-                WorkflowDocument(workflow), headers: headers, reserving: 512 + 512 * workflow.tasks.count)
+                WorkflowDocument(workflow), headers: headers, reservingBytes: 512 + 512 * workflow.tasks.count)
         } catch .archived(let document) {
-            return try archivedDocumentResponse(document, id, headers)
+            return try archivedDocumentResponse(document, taskID: id, headers: headers)
         } catch .expired {
             throw Problem(
                 .resultExpired,
@@ -170,39 +172,40 @@ extension API {
         let gone = Problem(.alreadyFinished, "cannot add tasks to workflow \(id), because it has finished", id: id)
         var parser = try WorkflowParser(
             request.body, now: clock(), settings: service.settings.lastSeen, isExtension: true)
-        let known = try await mapLookupErrors(forWorkflow: id, gone: gone) {
-            try await service.workflows.stepIDs(parser.refs, of: id)
+        let known = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
+            try await service.workflows.stepIDsByRef(includingRefs: parser.refs, inWorkflow: id)
         }
-        var draft = try parser.validatedDraft(request.body, known: known)
+        var draft = try parser.validatedDraft(requestBody: request.body, existingStepIDs: known)
         draft.isLastPart = parser.isLast
         if let adder = parser.addedBy {
-            try await requireStep(adder, of: id)
+            try await requireTask(adder, isStepOf: id)
             for position in draft.steps.indices { draft.steps[position].spec.addedBy = adder }
         }
         TraceParent(of: request.headers)?.addToMetadata(of: &draft)
         caller?.applyIdentity(to: &draft)
-        try await declareTypes(of: request)
+        try await registerDeclaredTaskTypes(in: request)
         let finishingProblem = Problem(
             .wrongState, "cannot add tasks to workflow \(id), because it is finishing or has finished", id: id)
         var all = known
-        // The request is sent even without new steps, because its response confirms that the existing steps are
-        // committed.
+        // Call the workflow's owner even if there are no new steps, because its response confirms that the existing
+        // steps are committed.
         switch try await mapLookupErrors(
-            forWorkflow: id, gone: gone, { try await service.workflows.extendWorkflow(id, with: draft) })
+            forWorkflow: id, ifNoLongerStored: gone, { try await service.workflows.extendWorkflow(id, with: draft) })
         {
         case .accepted(let ids): for (step, task) in zip(draft.steps, ids) { all[step.ref] = task }
         case .rejected(.unknownParents, _):
-            throw Problem.invalid("/tasks", "must depend only on tasks that exist; nothing was added")
+            throw Problem.invalid(at: "/tasks", "must depend only on tasks that exist; nothing was added")
         case .rejected(let rejection, _): throw submissionProblem(for: rejection, taskType: "")
-        case .unknownTaskTypes(let types, let nearest): throw unknownTypesProblem(types, nearest)
+        case .unknownTaskTypes(let types, let nearest): throw unknownTypesProblem(types, suggestedType: nearest)
         case .closed: throw finishingProblem
         case .refConflict:
             throw Problem(.wrongState, "a concurrent request added a step with one of these refs; try again", id: id)
-        case .tooLarge: throw Problem.invalid("/tasks", "\(WorkflowDraft.sizeLimitMessage); nothing was added")
+        case .tooLarge: throw Problem.invalid(at: "/tasks", "\(WorkflowDraft.sizeLimitMessage); nothing was added")
         }
-        // An owner that runs Apus 1.2 leaves the `(more)` step unfinished, and may have cancelled that step since.
+        // Complete the internal `(more)` step, which keeps the workflow open for further parts. An owner node that runs
+        // Apus 1.2 does not complete this step itself, and may have cancelled it in the meantime.
         if parser.isLast, let gate = known[TaskSpec.gateRef] {
-            let outcome = try await mapLookupErrors(forWorkflow: id, gone: gone) {
+            let outcome = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
                 do {
                     return try await service.tasks.completeExternally(gate, with: .value(Array("null".utf8)))
                 } catch TaskLookupError.expired {
@@ -212,23 +215,23 @@ extension API {
             guard case .finished(.completed, _) = outcome else { throw finishingProblem }
         }
         return jsonResponse(
-            ExtendedWorkflowDocument(id: id, refs: all), status: .accepted, reserving: 128 * (all.count + 1))
+            ExtendedWorkflowDocument(id: id, refs: all), status: .accepted, reservingBytes: 128 * (all.count + 1))
     }
 
-    private func requireStep(_ step: TaskID, of workflow: TaskID) async throws(Problem) {
+    private func requireTask(_ step: TaskID, isStepOf workflow: TaskID) async throws(Problem) {
         switch await service.tasks.task(step, wait: nil) {
         case .found(let task) where task.spec.workflow?.workflow == workflow && task.spec.workflow?.isStep == true:
             break
         case .unavailable(let reason): throw .unavailable(reason)
         case .found, .archived, .unknown, .expired:
-            throw .invalid("/added_by", "must be a step of this workflow, got \(step)")
+            throw .invalid(at: "/added_by", "must be a step of this workflow, got \(step)")
         }
     }
 
-    private func unknownTypesProblem(_ types: [String], _ nearest: String?) -> Problem {
+    private func unknownTypesProblem(_ types: [String], suggestedType nearest: String?) -> Problem {
         Problem(
             .unknownTaskType,
-            Problem.unknownTypesMessage(types, nearest: nearest),
+            Problem.unknownTypesMessage(types, suggestedType: nearest),
             errors: [ProblemDocument.Item(pointer: "/tasks", detail: "names an unknown task type")])
     }
 
@@ -239,12 +242,12 @@ extension API {
         let gone = Problem(
             .resultExpired, "workflow \(id) has finished and is no longer stored, because its result_ttl has passed",
             id: id)
-        return try await mapLookupErrors(forWorkflow: id, gone: gone) {
+        return try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
             do {
                 let workflow = try await service.workflows.workflow(id)
-                return jsonResponse(WorkflowDocument(workflow), reserving: 512 + 512 * workflow.tasks.count)
+                return jsonResponse(WorkflowDocument(workflow), reservingBytes: 512 + 512 * workflow.tasks.count)
             } catch TaskLookupError.archived(let document) {
-                return try archivedDocumentResponse(document, id, [:])
+                return try archivedDocumentResponse(document, taskID: id, headers: [:])
             }
         }
     }
@@ -256,20 +259,20 @@ extension API {
         let gone = Problem(
             .resultExpired, "workflow \(id) has finished and is no longer stored, because its result_ttl has passed",
             id: id)
-        let graph = try await mapLookupErrors(forWorkflow: id, gone: gone) {
+        let graph = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
             do {
                 let workflow = try await service.workflows.workflow(id)
                 let blocker = await service.workflows.workflowProgress(of: [workflow.root])[id]?.blockers.first
                 return WorkflowGraphDocument(WorkflowDocument(workflow), blocker: blocker)
             } catch TaskLookupError.archived(let document) {
-                // Dropped: the client gets an error, and `GET /api/workflows/{id}` shows the stored record.
+                // Dropped: the decoding error. The client gets an error that reports the record as corrupt.
                 guard let workflow = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(document)) else {
                     throw Problem(.internalError, "the record of workflow \(id) in Redis is corrupt", id: id)
                 }
                 return WorkflowGraphDocument(workflow, blocker: nil)
             }
         }
-        return jsonResponse(graph, reserving: 512 + 512 * graph.boxes.count)
+        return jsonResponse(graph, reservingBytes: 512 + 512 * graph.boxes.count)
     }
 
     /// Handles `DELETE /api/workflows/{id}`.
@@ -277,23 +280,24 @@ extension API {
         let id = try taskID(from: request)
         _ = try request.parseQuery(allowing: [])
         let ended = Problem(.alreadyFinished, "workflow \(id) has already finished and cannot be cancelled", id: id)
-        try await mapLookupErrors(forWorkflow: id, gone: ended) {
+        try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: ended) {
             // This lookup fails for a task that is not a workflow, which this route must not cancel.
             _ = try await service.workflows.workflow(id)
             if case .finished = try await service.tasks.cancel(id) { throw ended }
         }
-        // Dropped: the client needs to know that cancellation was requested, not why the lookup failed.
+        // Dropped: the lookup error. Cancellation was requested, and the response below reports that to the client.
         guard let workflow = try? await service.workflows.workflow(id) else {
             throw Problem.unavailable(
                 "cancellation of workflow \(id) was requested, but its current state is unavailable")
         }
-        return jsonResponse(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
+        return jsonResponse(
+            WorkflowDocument(workflow), status: .accepted, reservingBytes: 512 + 512 * workflow.tasks.count)
     }
 
     func mapLookupErrors<Value>(
-        forWorkflow id: TaskID, gone: Problem, _ operation: () async throws -> Value
+        forWorkflow id: TaskID, ifNoLongerStored: Problem, _ operation: () async throws -> Value
     ) async throws -> Value {
         let unknown = Problem(.notFound, "workflow \(id) not found", id: id)
-        return try await mapLookupErrors(forTask: id, unknown: unknown, gone: gone, operation)
+        return try await mapLookupErrors(forTask: id, ifUnknown: unknown, ifNoLongerStored: ifNoLongerStored, operation)
     }
 }

@@ -22,23 +22,25 @@ extension Schemas {
         "description": "How many dependencies must complete: `all`, `any`, or a number.",
     ]
 
-    static let followUp = submission(in: .followUp)
+    static let followUp = submissionSchema(in: .followUp)
 
-    static let workflowTask = submission(
+    static let workflowTask = submissionSchema(
         in: .workflow,
-        with: [
+        extraProperties: [
             "ref": described(
                 string,
                 "The step's name within the workflow. In a chain, it defaults to the step's position, starting at 1."),
             "depends_on": described(
                 refs, "Refs of steps in this workflow, IDs of existing tasks, and signals to wait for."),
-            "group": boundedString(
-                "The group that this step belongs to. Use groups for more than 1,000 steps.", upTo: Limits.nameBytes),
-            "after_group": boundedString("Wait for all steps in this group.", upTo: Limits.nameBytes),
+            "group": boundedStringSchema(
+                description: "The group that this step belongs to. Use groups for more than 1,000 steps.",
+                maxBytes: Limits.nameBytes),
+            "after_group": boundedStringSchema(
+                description: "Wait for all steps in this group.", maxBytes: Limits.nameBytes),
             "wait_at_most": secondsSchema(
                 description:
                     "With `after_group`: stop waiting this many seconds after the step was accepted, and start with the results available.",
-                upTo: Limits.horizonSeconds),
+                maxSeconds: Limits.horizonSeconds),
             "gather": gatherPolicy,
             "compensate": described(
                 nullable(followUp),
@@ -53,19 +55,19 @@ extension Schemas {
             "name": described(nullable(string), "A display name."),
             "tasks": [
                 "type": ["array", "null"], "minItems": 1, "maxItems": .integer(Int64(Limits.workflowTasks)),
-                "items": reference("WorkflowTask"),
+                "items": reference(toSchema: "WorkflowTask"),
                 "description": "The steps, which refer to each other by `ref`.",
             ],
             "chain": [
                 "type": ["array", "null"], "minItems": 1, "maxItems": .integer(Int64(Limits.workflowTasks)),
-                "items": reference("WorkflowTask"),
+                "items": reference(toSchema: "WorkflowTask"),
                 "description": "Steps that run in sequence. An alternative to `tasks`.",
             ],
             "gather": described(
                 nullable(
-                    submission(
+                    submissionSchema(
                         in: .workflow,
-                        with: [
+                        extraProperties: [
                             "ref": string, "depends_on": refs, "gather": gatherPolicy, "policy": gatherPolicy,
                             "compensate": nullable(followUp), "group": nullable(string),
                             "after_group": nullable(string), "wait_at_most": nullable(number),
@@ -90,7 +92,7 @@ extension Schemas {
                 "Makes the submission safe to repeat. The same request with this key returns the original workflow."),
             "idempotency_window": secondsSchema(
                 description: "Seconds to remember the idempotency key. Defaults to one day.",
-                upTo: Limits.horizonSeconds),
+                maxSeconds: Limits.horizonSeconds),
         ],
     ]
 
@@ -98,7 +100,8 @@ extension Schemas {
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
             "tasks": [
-                "type": "array", "maxItems": .integer(Int64(Limits.workflowTasks)), "items": reference("WorkflowTask"),
+                "type": "array", "maxItems": .integer(Int64(Limits.workflowTasks)),
+                "items": reference(toSchema: "WorkflowTask"),
             ],
             "last": described(nullable(boolean), "Marks the last part of a workflow that was submitted with `more`."),
             "added_by": described(

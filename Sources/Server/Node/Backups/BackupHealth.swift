@@ -10,10 +10,11 @@ struct BackupHealth: Sendable {
     var outcomes: BackupOutcomes?
     /// The time since the last successful backup, or since the schedule was created if there is none.
     var age: Duration
-    /// The error of the last backup task, or nil if no backup has failed since the last success or the task is gone.
+    /// The error of the last backup task. Nil if no backup has failed since the last success, or if that task is no
+    /// longer stored.
     var lastFailure: String?
 
-    /// Returns the health of each backup schedule whose home is this node. Paused schedules are omitted, because they are
+    /// Returns the health of each backup schedule that this node runs. Paused schedules are omitted, because they are
     /// not expected to make backups.
     static func forLocalSchedules(on queue: isolated OwnedQueue) -> [BackupHealth] {
         guard let view = queue.view else { return [] }
@@ -22,7 +23,8 @@ struct BackupHealth: Sendable {
             guard !schedule.isPaused, let home = view.homeLedger(ofSchedule: schedule.name), owned.contains(home.id),
                 schedule.makesBackups
             else { return nil }
-            let outcomes = queue.owner.backupOutcomes(of: schedule.name, created: schedule.createdAt, in: home.id)
+            let outcomes = queue.owner.backupOutcomes(
+                ofSchedule: schedule.name, createdAt: schedule.createdAt, in: home.id)
             let age = queue.node.timestamp - (outcomes?.lastSuccess ?? schedule.createdAt)
             return BackupHealth(
                 schedule: schedule.name, outcomes: outcomes, age: max(age, .zero),
@@ -37,7 +39,7 @@ struct BackupHealth: Sendable {
         task.failure.map { String(String.UnicodeScalarView($0.message.unicodeScalars.prefix(200))) } ?? task.status.name
     }
 
-    /// A warning if the last backup failed.
+    /// A warning for operators if the last backup failed, otherwise nil.
     var warning: String? {
         guard let outcomes, outcomes.failures > 0 else { return nil }
         let count = outcomes.failures == 1 ? "backup" : "\(outcomes.failures) backups"
@@ -51,21 +53,24 @@ struct BackupHealth: Sendable {
 
 extension [BackupHealth] {
     var metrics: [Metric] {
-        func gauge(_ name: String, _ help: String, _ value: (BackupHealth) -> Double) -> Metric {
-            .labeledMetric(name, .gauge, help, by: "schedule", map { ($0.schedule, value($0)) })
+        func perScheduleGauge(name: String, help: String, value: (BackupHealth) -> Double) -> Metric {
+            .labeledMetric(name, .gauge, help, labelName: "schedule", valuesByLabel: map { ($0.schedule, value($0)) })
         }
         return [
-            gauge("apus_backup_failures", "Scheduled backups that have failed since the last successful one.") {
+            perScheduleGauge(
+                name: "apus_backup_failures", help: "Scheduled backups that have failed since the last successful one."
+            ) {
                 Double($0.outcomes?.failures ?? 0)
             },
-            gauge(
-                "apus_backup_age_seconds", "Time since the last successful backup, or since the schedule was created."
+            perScheduleGauge(
+                name: "apus_backup_age_seconds",
+                help: "Time since the last successful backup, or since the schedule was created."
             ) {
                 $0.age.secondsValue
             },
-            gauge(
-                "apus_backup_last_success_timestamp_seconds",
-                "Unix time when the last successful backup finished, or 0 if there is none."
+            perScheduleGauge(
+                name: "apus_backup_last_success_timestamp_seconds",
+                help: "Unix time when the last successful backup finished, or 0 if there is none."
             ) {
                 Double(($0.outcomes?.lastSuccess?.milliseconds ?? 0) / 1000)
             },
@@ -74,6 +79,6 @@ extension [BackupHealth] {
 }
 
 extension ScheduleSettings {
-    // Dropped: the schedule's report shows the error if its task cannot be decoded.
+    // Dropped: the error from decoding the task, because the schedule's status report already shows it.
     var makesBackups: Bool { (try? TaskSpec(encoded: task))?.type == TaskSpec.backupType }
 }

@@ -18,7 +18,8 @@ struct BackupLines: Sendable {
 
     private(set) var settings: [BackupSetting] = []
     private(set) var items: [Item] = []
-    /// Files of Apus 1.2 contain the task that made them: see `BackupEntry.isOpenBackupTask`.
+    /// The number of unfinished backup tasks that were skipped. A backup file from Apus 1.2 contains the task that
+    /// created it; see `BackupEntry.isOpenBackupTask`.
     private(set) var skippedTasks = 0
 
     private struct Line {
@@ -33,10 +34,10 @@ struct BackupLines: Sendable {
     /// Parses backup lines.
     ///
     /// - Parameters:
-    ///   - epoch: the Unix epoch on this node's monotonic clock.
-    ///   - firstLine: the number of the first line, for error messages.
-    init(_ bytes: [UInt8], epoch: Instant, firstLine: Int = 1) throws(BackupFailure) {
-        var (start, number) = (0, firstLine - 1)
+    ///   - unixEpoch: The Unix epoch on this node's monotonic clock.
+    ///   - firstLineNumber: The line number at which `bytes` starts, for error messages.
+    init(_ bytes: [UInt8], unixEpoch: Instant, firstLineNumber: Int = 1) throws(BackupFailure) {
+        var (start, number) = (0, firstLineNumber - 1)
         // The offset of the file's header line. Nil if these lines do not include the header.
         var head: Int?
         while start < bytes.count {
@@ -46,27 +47,29 @@ struct BackupLines: Sendable {
             guard bytes[start..<end].contains(where: { $0 > 0x20 }) else { continue }
             let line: Line
             do throws(JSONError) {
-                line = try Self.parseLine(bytes, start..<end)
+                line = try Self.parseLine(in: bytes, range: start..<end)
             } catch {
                 throw .invalid(
                     "line \(number)", "is not a valid backup line (\(error.reason)); expected a file from `apus backup`"
                 )
             }
             if line.kind == "backup" { head = start }
-            if let problem = addLine(line, of: bytes, after: head.map { bytes[$0..<start] }, epoch) {
+            if let problem = addLineOrReturnError(
+                line, in: bytes, precedingBytes: head.map { bytes[$0..<start] }, unixEpoch: unixEpoch)
+            {
                 throw .invalid("line \(number)", problem)
             }
         }
         sortTasksWithinOrderingKeys()
     }
 
-    private static func parseLine(_ bytes: [UInt8], _ range: Range<Int>) throws(JSONError) -> Line {
+    private static func parseLine(in bytes: [UInt8], range: Range<Int>) throws(JSONError) -> Line {
         // Allow deeper nesting, because a handler may wrap an accepted payload in its result.
         var parser = JSONPullParser(bytes, in: range, maximumDepth: 4 * Limits.jsonDepth + 1)
         var (line, isFirst) = (Line(), true)
         guard try parser.peekValueKind() == .object else { throw parser.syntaxError("expected an object") }
         try parser.beginObject()
-        while let key = try parser.nextKey(isFirst: &isFirst) {
+        while let key = try parser.readNextKey(isFirst: &isFirst) {
             switch (key, try parser.peekValueKind()) {
             case ("kind", .string): line.kind = try parser.readString()
             case ("data", .string): line.data = try parser.readString()
@@ -79,16 +82,17 @@ struct BackupLines: Sendable {
             default: try parser.skipValue()
             }
         }
-        try parser.expectEndOfInput()
+        try parser.requireEndOfInput()
         return line
     }
 
-    /// Decodes one line and adds its setting or item.
+    /// Decodes one line and adds its setting or ledger entry.
     ///
-    /// - Parameter before: the whole file up to this line, or nil if these lines do not include the start of the file.
-    /// - Returns: an error message, or nil if the line is valid.
-    private mutating func addLine(
-        _ line: Line, of bytes: [UInt8], after before: ArraySlice<UInt8>?, _ epoch: Instant
+    /// - Parameter precedingBytes: The whole file up to this line, or nil if `bytes` does not include the start of the
+    ///   file.
+    /// - Returns: An error message, or nil if the line is valid.
+    private mutating func addLineOrReturnError(
+        _ line: Line, in bytes: [UInt8], precedingBytes: ArraySlice<UInt8>?, unixEpoch: Instant
     ) -> String? {
         switch line.kind {
         case "more": return nil
@@ -97,16 +101,16 @@ struct BackupLines: Sendable {
                 ? nil
                 : "has an unsupported backup version (this node reads version \(BackupWriter.version)); upgrade the nodes"
         case "end":
-            guard let before else { return nil }
+            guard let precedingBytes else { return nil }
             var checksum = BackupChecksum()
-            checksum.update(before)
+            checksum.addBytes(precedingBytes)
             if line.numbers.checksum == Double(checksum.value) { return nil }
-            let isCRLF = before.dropLast().last == 0x0D
+            let isCRLF = precedingBytes.dropLast().last == 0x0D
             return "has a checksum that does not match the preceding lines: "
                 + (isCRLF
                     ? "their line endings were changed to CRLF; convert them to LF" : "some were modified or removed")
         case "key", "task", "workflow", "workflow_end":
-            return Self.decodeData(line, epoch) { (reader) throws(WireError) in
+            return Self.decodeDataOrReturnError(of: line, unixEpoch: unixEpoch) { (reader) throws(WireError) in
                 let (cluster, ledger) = (try reader.readClusterID(), try reader.readLedgerID())
                 let entry = try reader.readBackupEntry()
                 if entry.isOpenBackupTask {
@@ -116,55 +120,62 @@ struct BackupLines: Sendable {
                         Item(entry: entry, cluster: cluster, ledger: ledger, result: line.result.map { bytes[$0] }))
                 }
                 return Self.labelMismatchMessage(
-                    member: "queue", label: line.labels.queue, encoded: entry.record?.spec.queue)
+                    fieldName: "queue", readableValue: line.labels.queue, encodedValue: entry.record?.spec.queue)
                     ?? Self.labelMismatchMessage(
-                        member: "task_type", label: line.labels.taskType, encoded: entry.record?.spec.type)
+                        fieldName: "task_type", readableValue: line.labels.taskType,
+                        encodedValue: entry.record?.spec.type)
             }
         case let kind? where BackupSetting.kinds.contains(kind):
-            return Self.decodeData(line, epoch) { (reader) throws(WireError) in
+            return Self.decodeDataOrReturnError(of: line, unixEpoch: unixEpoch) { (reader) throws(WireError) in
                 guard let setting = BackupSetting(try reader.readSettingsChange().operation) else {
                     throw .invalid("setting")
                 }
                 settings.append(setting)
-                return Self.labelMismatchMessage(member: "kind", label: kind, encoded: setting.kind)
-                    ?? Self.labelMismatchMessage(member: "name", label: line.labels.name, encoded: setting.name)
+                return Self.labelMismatchMessage(fieldName: "kind", readableValue: kind, encodedValue: setting.kind)
+                    ?? Self.labelMismatchMessage(
+                        fieldName: "name", readableValue: line.labels.name, encodedValue: setting.name)
             }
         default: return "has a missing or unknown \"kind\"; expected a line from `apus backup` or GET /api/export"
         }
     }
 
-    /// Only `data` is restored, so an edited label would be ignored silently.
-    private static func labelMismatchMessage(member: String, label: String?, encoded: String?) -> String? {
-        guard let label, let encoded, label != encoded else { return nil }
-        return "has \"\(member)\": \"\(label.prefix(Limits.nameBytes))\", but its \"data\" is for \"\(encoded)\"; "
+    /// Returns an error message if a line's human-readable field differs from the value encoded in its `data` field,
+    /// otherwise nil. Only `data` is restored, so an edit to the readable field would otherwise be ignored silently.
+    private static func labelMismatchMessage(fieldName: String, readableValue: String?, encodedValue: String?)
+        -> String?
+    {
+        guard let readableValue, let encodedValue, readableValue != encodedValue else { return nil }
+        return
+            "has \"\(fieldName)\": \"\(readableValue.prefix(Limits.nameBytes))\", but its \"data\" is for \"\(encodedValue)\"; "
             + "backup lines cannot be edited, so undo the edit and make the change in the cluster"
     }
 
-    /// Verifies a line's `data` field and passes it to `decode`. Both functions return an error message, or nil if the
-    /// data is valid.
-    private static func decodeData(
-        _ line: Line, _ epoch: Instant, _ decode: (inout ByteReader) throws(WireError) -> String?
+    /// Verifies the checksum and format of a line's `data` field, and passes its contents to `decode`.
+    ///
+    /// - Returns: An error message from the verification or from `decode`, or nil if the data is valid.
+    private static func decodeDataOrReturnError(
+        of line: Line, unixEpoch: Instant, using decode: (inout ByteReader) throws(WireError) -> String?
     ) -> String? {
         guard let data = line.data.flatMap({ Data(base64Encoded: $0) }) else {
             return "must have a base64-encoded \"data\" field"
         }
         do throws(WireError) {
             guard data.count <= Limits.backupEntryBytes else { throw .tooLarge("data") }
-            let bytes = try ByteReader.verifyingChecksum([UInt8](data))
-            var head = ByteReader(bytes, now: epoch)
+            let bytes = try ByteReader.verifyAndStripChecksum([UInt8](data))
+            var head = ByteReader(bytes, now: unixEpoch)
             let format = try head.readUInt16()
             guard (Format.first + 1...Format.current).contains(format) else { throw .invalid("format") }
-            var reader = ByteReader(bytes.dropFirst(2), now: epoch, format: format)
+            var reader = ByteReader(bytes.dropFirst(2), now: unixEpoch, format: format)
             let problem = try decode(&reader)
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
             return problem
         } catch {
             return "has \"data\" that is corrupt or was written by a newer version (\(error))"
         }
     }
 
-    /// Sorts the tasks that have an ordering key by their position within the key. Lines are sorted by ID, which can
-    /// differ from that order because of clock skew between nodes or after a manual retry.
+    /// Sorts the tasks that have an ordering key into the order in which they must run. A backup lists tasks by ID, and
+    /// ID order can differ from run order after clock skew between nodes or a manual retry.
     private mutating func sortTasksWithinOrderingKeys() {
         let positions = items.indices.filter { index in
             guard case .task(let record) = items[index].entry else { return false }
@@ -178,7 +189,7 @@ struct BackupLines: Sendable {
 }
 
 extension Limits {
-    /// The maximum size of one entry, which must fit in a message between nodes. The largest entry is a workflow with
-    /// all its follow-ups, which takes `workflowBytes`.
+    /// The maximum size of one backup entry, which must fit in a message between nodes. The largest entry, a workflow
+    /// with all its callbacks and compensations, takes at most `Limits.workflowBytes`.
     static let backupEntryBytes = frameBytes * 3 / 4
 }

@@ -27,16 +27,17 @@ struct BackupSetting: Sendable {
         }
     }
 
-    /// Returns all settings to back up. Apps come first, because manual settings override app declarations.
+    /// Returns all settings to back up. Apps come first, so that on restore the operator's settings override the
+    /// settings that apps declare.
     static func settingsToBackUp(from settings: ClusterSettings) -> [BackupSetting] {
         var operations: [SettingsOperation] = settings.apps.map { app in
-            let appSchedules = app.schedules.filter { $0.version > 0 }.compactMap { settings.schedule($0.name) }
+            let appSchedules = app.schedules.filter { $0.version > 0 }.compactMap { settings.schedule(named: $0.name) }
             return .app(AppDeclaration(name: app.name, types: app.types, queues: app.queues, schedules: appSchedules))
         }
-        // Include queues that only apps mention, because an operator may have reset all of their declared settings to
-        // the defaults.
+        // Also include queues that appear only in app declarations. An operator may have reset such a queue to the
+        // defaults, and a restore must reproduce that reset.
         for name in Set(settings.queues.map(\.name) + settings.apps.flatMap(\.queues).map(\.name)).sorted() {
-            let queue = settings.queue(name)
+            let queue = settings.queueSettings(named: name)
             let fields: [QueueField] = [
                 .isPaused(queue.isPaused), .maxLength(queue.maxLength), .maxBytes(queue.maxBytes),
                 .maxRetries(queue.maxRetries), .retry(queue.retry), .timeout(queue.timeout), .weight(queue.weight),
@@ -52,26 +53,27 @@ struct BackupSetting: Sendable {
         return operations.compactMap { BackupSetting($0) }
     }
 
-    /// Returns the operation to apply in a restore. Schedules restart at `now`, so that they do not catch up on the
-    /// time since the backup.
-    func restoreOperation(pausing: Bool, at now: Timestamp) -> SettingsOperation {
-        func restarted(_ schedule: ScheduleSettings) -> ScheduleSettings {
+    /// Returns the operation that restores this setting. Schedules restart at `now`, so that they do not make up the
+    /// runs missed since the backup.
+    func operationForRestore(pausingQueue: Bool, at now: Timestamp) -> SettingsOperation {
+        func scheduleStartingNow(_ schedule: ScheduleSettings) -> ScheduleSettings {
             var schedule = schedule
             schedule.since = now
             return schedule
         }
         switch operation {
-        case .schedule(let schedule): return .schedule(restarted(schedule))
+        case .schedule(let schedule): return .schedule(scheduleStartingNow(schedule))
         case .app(var app):
-            app.schedules = app.schedules.map(restarted)
+            app.schedules = app.schedules.map(scheduleStartingNow)
             return .app(app)
-        case .queue(let name, let fields) where pausing:
+        case .queue(let name, let fields) where pausingQueue:
             return .queue(name, fields.map { $0 == .isPaused(false) ? .isPaused(true) : $0 })
         default: return operation
         }
     }
 
-    /// The queues that this setting configures, or to which its schedules submit tasks.
+    /// The names of the queues that this setting affects: the queue that it configures, or the queues that its
+    /// schedules submit tasks to.
     var queues: [String] {
         if case .queue = operation { return [name] }
         return scheduledTasks.map(\.queue)
@@ -92,7 +94,7 @@ struct BackupSetting: Sendable {
     }
 
     private var scheduledTasks: [TaskSpec] {
-        // Dropped: a schedule whose task cannot be decoded does not fire, and the schedule's report shows the error.
+        // Dropped: the decoding error. Such a schedule never runs, and its status report shows the error.
         schedules.compactMap { try? TaskSpec(encoded: $0.task) }
     }
 }

@@ -35,10 +35,10 @@ struct BackupWriter {
     init(cluster: ClusterID, newest: TaskID, epoch: Instant, at now: Timestamp) {
         cursor = ExportPageCursor(cluster: cluster, newest: newest)
         self.epoch = epoch
-        writeLine("backup") {
-            $0.put(.version, Self.version)
-            $0.put(.cluster, cluster.description)
-            $0.put(.startedAt, now)
+        writeLine(kind: "backup") {
+            $0.writeMember(.version, Self.version)
+            $0.writeMember(.cluster, cluster.description)
+            $0.writeMember(.startedAt, now)
         }
     }
 
@@ -46,68 +46,74 @@ struct BackupWriter {
     init(_ cursor: ExportPageCursor, epoch: Instant) {
         self.cursor = cursor
         self.epoch = epoch
-        // The previous page's last line contains the cursor, so the cursor's checksum could not include that line.
-        self.cursor.checksum.update(Self.continuationLine(cursor.text)[...])
+        // Add the previous page's last line to the checksum now. That line contains the cursor itself, so the cursor's
+        // checksum could not cover it.
+        self.cursor.checksum.addBytes(Self.continuationLine(cursorText: cursor.text)[...])
     }
 
-    private static func continuationLine(_ cursor: String) -> [UInt8] {
+    private static func continuationLine(cursorText cursor: String) -> [UInt8] {
         Array("{\"kind\":\"more\",\"after\":\"\(cursor)\"}\n".utf8)
     }
 
-    private mutating func writeLine(_ kind: String, _ members: (inout JSONObjectWriter<Key>) -> Void) {
-        json.writeObject(Key.self) { object in
-            object.put(.kind, kind)
-            members(&object)
+    private mutating func writeLine(kind: String, writeFields: (inout JSONObjectWriter<Key>) -> Void) {
+        json.writeObject(keyedBy: Key.self) { object in
+            object.writeMember(.kind, kind)
+            writeFields(&object)
         }
         json.writeRaw("\n".utf8)
     }
 
-    /// Returns the base64-encoded `data` field for the bytes that `write` produces.
-    private func encodeData(_ write: (inout ByteWriter) -> Void) -> Data {
+    /// Returns the value of a line's `data` field: the format version, the bytes that `writeContents` produces and a
+    /// checksum, encoded as base64.
+    private func base64DataField(writtenBy writeContents: (inout ByteWriter) -> Void) -> Data {
         var writer = ByteWriter(now: epoch, reserving: 256)
         writer.writeUInt16(Format.current)
-        write(&writer)
+        writeContents(&writer)
         return Data(writer.checksummed).base64EncodedData()
     }
 
-    mutating func add(_ setting: BackupSetting) {
-        let data = encodeData { $0.writeSettingsChange(SettingsChange(id: 0, view: 0, operation: setting.operation)) }
+    mutating func writeSetting(_ setting: BackupSetting) {
+        let data = base64DataField {
+            $0.writeSettingsChange(SettingsChange(id: 0, view: 0, operation: setting.operation))
+        }
         cursor.counts.settings &+= 1
-        writeLine(setting.kind) {
-            $0.put(.name, setting.name)
-            $0.put(.data) { $0.writeQuoted(data) }
+        writeLine(kind: setting.kind) {
+            $0.writeMember(.name, setting.name)
+            $0.writeMember(.data) { $0.writeQuoted(data) }
         }
     }
 
     /// Writes the line for a ledger entry.
     ///
-    /// - Parameter result: the task's large result, or nil if it has none or the result is lost.
-    mutating func add(_ entry: BackupEntry, of ledger: LedgerID, result: [UInt8]? = nil) {
+    /// - Parameter largeResult: The task's separately stored result, or nil if it has none or the result is lost.
+    mutating func writeLedgerEntry(_ entry: BackupEntry, of ledger: LedgerID, largeResult: [UInt8]? = nil) {
         guard !entry.isOpenBackupTask else { return }
-        let data = encodeData { [cluster = cursor.cluster] writer in
+        let data = base64DataField { [cluster = cursor.cluster] writer in
             writer.writeClusterID(cluster)
             writer.writeLedgerID(ledger)
             writer.writeBackupEntry(entry)
         }
         // Omit the result if the line would not fit in a restore request.
-        let result = result.flatMap { $0.count + data.count + 4096 <= Limits.bodyBytes ? $0 : nil }
+        let result = largeResult.flatMap { $0.count + data.count + 4096 <= Limits.bodyBytes ? $0 : nil }
         if result == nil, entry.record?.result?.detached != nil { cursor.counts.missingResults &+= 1 }
-        writeLine(countEntryAndReturnKind(entry)) { object in
+        writeLine(kind: countEntryAndReturnKind(entry)) { object in
             if case .key(let binding) = entry {
-                object.put(.id, binding.task)
-                object.put(.key, binding.name.key)
+                object.writeMember(.id, binding.task)
+                object.writeMember(.key, binding.name.key)
             } else {
-                object.put(.id, entry.record?.id ?? entry.position.id)
+                object.writeMember(.id, entry.record?.id ?? entry.position.id)
             }
             if let record = entry.record {
-                object.put(.taskType, record.spec.type)
-                object.put(.queue, record.spec.queue)
-                object.put(.status, record.status.name)
+                object.writeMember(.taskType, record.spec.type)
+                object.writeMember(.queue, record.spec.queue)
+                object.writeMember(.status, record.status.name)
             }
-            if case .step = entry { object.put(.workflow, entry.position.id) }
-            object.put(.data) { $0.writeQuoted(data) }
+            if case .step = entry { object.writeMember(.workflow, entry.position.id) }
+            object.writeMember(.data) { $0.writeQuoted(data) }
             // In valid JSON, line breaks occur only between tokens, so they can be replaced by spaces.
-            if let result { object.put(.result) { $0.writeRaw(result.map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 }) } }
+            if let result {
+                object.writeMember(.result) { $0.writeRaw(result.map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 }) }
+            }
         }
     }
 
@@ -128,20 +134,20 @@ struct BackupWriter {
     }
 
     mutating func finishPage(isLast: Bool) -> BackupPage {
-        cursor.checksum.update(json.bytes[...])
+        cursor.checksum.addBytes(json.bytes[...])
         guard isLast else {
             let next = cursor.text
-            json.writeRaw(Self.continuationLine(next))
+            json.writeRaw(Self.continuationLine(cursorText: next))
             return BackupPage(lines: json.bytes, next: next)
         }
         let (counts, checksum) = (cursor.counts, cursor.checksum)
-        writeLine("end") {
-            $0.put(.settings, counts.settings)
-            $0.put(.keys, counts.keys)
-            $0.put(.tasks, counts.tasks)
-            $0.put(.workflows, counts.workflows)
-            $0.put(.missingResults, counts.missingResults)
-            $0.put(.crc32, UInt64(checksum.value))
+        writeLine(kind: "end") {
+            $0.writeMember(.settings, counts.settings)
+            $0.writeMember(.keys, counts.keys)
+            $0.writeMember(.tasks, counts.tasks)
+            $0.writeMember(.workflows, counts.workflows)
+            $0.writeMember(.missingResults, counts.missingResults)
+            $0.writeMember(.crc32, UInt64(checksum.value))
         }
         return BackupPage(lines: json.bytes, next: nil)
     }

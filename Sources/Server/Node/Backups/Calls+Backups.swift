@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// A request to one ledger that is valid only in the given view.
+/// A backup or restore request to one ledger. The receiver serves it only if its own view has the number `view`.
 struct LedgerRequest<Element: Sendable>: Sendable {
     var ledger: LedgerID
     var view: UInt64
@@ -12,29 +12,33 @@ struct LedgerRequest<Element: Sendable>: Sendable {
 // RPCs to the primaries of ledgers for backup and restore. Each reply is sent only after the state that it reports is
 // committed.
 extension Call {
-    /// Returns the next part of a ledger's backup. The reply is nil if the node does not serve the ledger in that view.
+    /// Returns the next part of a ledger's backup. The reply is nil if the node does not serve the ledger in the
+    /// request's view.
     static var export: Call<ExportRequest, ExportPart?> {
         .init(.export, from: .members, .exportRequest, .optional(.exportPart), deferredBy: \.queue) {
             queue, request, _, reply in
-            queue.handleExport(request) { reply(.some($0)) }
+            queue.handleExportRequest(request) { reply(.some($0)) }
         }
     }
 
-    /// Returns whether a ledger knows each task ID, in the same order. The reply is nil if the node does not serve the
-    /// ledger in that view.
+    /// Returns, for each task ID in request order, whether the ledger has or once had that task. The reply is nil if
+    /// the node does not serve the ledger in the request's view.
     static var recognize: Call<LedgerRequest<TaskID>, [TaskPresence]?> {
         .init(
-            .recognize, from: .members, .ledgerRequest(of: .taskID),
-            .optional(.array(of: .taskPresence, upTo: Limits.partCount, "answers")), deferredBy: \.queue
+            .recognize, from: .members, .ledgerRequestCodec(elementCodec: .taskID),
+            .optional(.array(of: .taskPresence, upTo: Limits.partCount, fieldName: "answers")), deferredBy: \.queue
         ) { queue, request, _, reply in
-            queue.handleTaskPresenceRequest(request) { reply(.some($0)) }
+            queue.reportWhichTasksExist(request) { reply(.some($0)) }
         }
     }
 
     static var restore: Call<LedgerRequest<BackupEntry>, RestoreDecision> {
-        .init(.restore, from: .members, .ledgerRequest(of: .backupEntry), .restoreDecision, deferredBy: \.queue) {
+        .init(
+            .restore, from: .members, .ledgerRequestCodec(elementCodec: .backupEntry), .restoreDecision,
+            deferredBy: \.queue
+        ) {
             queue, request, _, reply in
-            queue.handleRestore(request) { reply($0) }
+            queue.restoreBackupEntries(request) { reply($0) }
         }
     }
 }
@@ -44,10 +48,10 @@ extension Codec {
         Codec<Wrapped?>({ $0.writeOptional($1, wrapped.write) }, { try $0.readBool() ? try wrapped.read(&$0) : nil })
     }
 
-    fileprivate static func ledgerRequest<Element: Sendable>(of element: Codec<Element>) -> Codec<
+    fileprivate static func ledgerRequestCodec<Element: Sendable>(elementCodec: Codec<Element>) -> Codec<
         LedgerRequest<Element>
     > {
-        let elements = Codec<[Element]>.array(of: element, upTo: Limits.partCount, "elements")
+        let elements = Codec<[Element]>.array(of: elementCodec, upTo: Limits.partCount, fieldName: "elements")
         return Codec<LedgerRequest<Element>> { writer, request in
             writer.writeLedgerID(request.ledger)
             writer.writeUInt64(request.view)
@@ -87,7 +91,7 @@ extension Codec {
     }
 
     fileprivate static var exportPart: Codec<ExportPart> {
-        let entries = Codec<[BackupEntry]>.array(of: .backupEntry, upTo: Limits.partCount, "entries")
+        let entries = Codec<[BackupEntry]>.array(of: .backupEntry, upTo: Limits.partCount, fieldName: "entries")
         return Codec<ExportPart> { writer, part in
             entries.write(&writer, part.entries)
             writer.writeOptional(part.stoppedAt) { $0.writeBackupPosition($1) }
@@ -199,7 +203,7 @@ extension ByteReader {
 }
 
 extension BackupEntry {
-    /// Whether the entry's record matches the entry's kind.
+    /// Whether the entry's task record fits its case. For example, a `.workflowHeader` must hold a workflow.
     fileprivate var isConsistent: Bool {
         switch self {
         case .key: true

@@ -11,7 +11,8 @@ struct ExportPageCursor: Hashable, Sendable {
         var keys: UInt64 = 0
         var tasks: UInt64 = 0
         var workflows: UInt64 = 0
-        /// The number of large results that could not be included in their tasks' lines.
+        /// The number of large results that are missing from the backup, because they were lost or too large for a
+        /// line.
         var missingResults: UInt64 = 0
     }
 
@@ -19,15 +20,15 @@ struct ExportPageCursor: Hashable, Sendable {
     /// The ID of the newest task that the export includes. See `ExportRequest`.
     var newest: TaskID
     var position = BackupPosition.start
-    /// The ledger that limited the previous page. It is queried first, so that the other ledgers return few entries
-    /// that have to be discarded.
+    /// The ledger whose response stopped earliest and so ended the previous page. The next page queries this ledger
+    /// first, so that the other ledgers return few entries beyond the page's end.
     var slowestLedger = LedgerID(0)
     var counts = Counts()
     /// The checksum of all lines before the line that contains this cursor.
     var checksum = BackupChecksum()
 
-    /// The cursor in hexadecimal. It includes its own checksum, because a cursor with a wrong digit would silently skip
-    /// tasks.
+    /// The cursor encoded in hexadecimal. The text ends with a checksum, because a cursor with a wrong digit would
+    /// silently skip tasks.
     var text: String {
         var writer = ByteWriter()
         writer.writeClusterID(cluster)
@@ -50,7 +51,7 @@ extension ExportPageCursor {
         }
         guard digits.count.isMultiple(of: 2) else { throw .truncated }
         let bytes = stride(from: 0, to: digits.count, by: 2).map { digits[$0] << 4 | digits[$0 + 1] }
-        var reader = ByteReader(try ByteReader.verifyingChecksum(bytes), now: .zero)
+        var reader = ByteReader(try ByteReader.verifyAndStripChecksum(bytes), now: .zero)
         self.init(
             cluster: try reader.readClusterID(), newest: try reader.readTaskID(),
             position: try reader.readBackupPosition(),
@@ -59,7 +60,7 @@ extension ExportPageCursor {
                 settings: try reader.readVarint(), keys: try reader.readVarint(), tasks: try reader.readVarint(),
                 workflows: try reader.readVarint(), missingResults: try reader.readVarint()),
             checksum: BackupChecksum(try reader.readUInt32()))
-        try reader.finish()
+        try reader.skipFieldsAndRequireEnd()
     }
 }
 
@@ -73,8 +74,9 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// Verifies and removes the checksum that `checksummed` appended.
-    static func verifyingChecksum(_ bytes: [UInt8]) throws(WireError) -> ArraySlice<UInt8> {
+    /// Verifies the CRC-32C at the end of `bytes`, and returns the bytes before it. Throws if the checksum does not
+    /// match.
+    static func verifyAndStripChecksum(_ bytes: [UInt8]) throws(WireError) -> ArraySlice<UInt8> {
         var tail = ByteReader(bytes.suffix(4), now: .zero)
         guard try tail.readUInt32() == CRC32C.checksum(of: Array(bytes.dropLast(4))) else { throw .invalid("checksum") }
         return bytes.dropLast(4)

@@ -12,24 +12,24 @@ import ApusWire
 extension NodeBackupService {
     private typealias ExportedEntry = (entry: BackupEntry, ledger: LedgerID)
 
-    func exportBackup(after text: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
-        guard let text else { return try await firstPage(onlySettings: onlySettings) }
+    func exportBackup(after cursorText: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
+        guard let cursorText else { return try await exportFirstPage(onlySettings: onlySettings) }
         let cursor: ExportPageCursor
         do throws(WireError) {
-            cursor = try ExportPageCursor(text)
+            cursor = try ExportPageCursor(cursorText)
         } catch {
             throw .invalid("?after", "must be the \"after\" value from the last line of the previous page")
         }
-        return try await retryingInStableView { (view) async throws(BackupFailure) in
+        return try await withLatestViewRetrying { (view) async throws(BackupFailure) in
             guard view.cluster == cursor.cluster else {
                 throw .invalid("?after", "belongs to a different cluster; restart the export from the first page")
             }
-            return try await nextPage(after: cursor, in: view)
+            return try await exportPage(after: cursor, in: view)
         }
     }
 
-    private func firstPage(onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
-        try await retryingInStableView { (view) async throws(BackupFailure) in
+    private func exportFirstPage(onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
+        try await withLatestViewRetrying { (view) async throws(BackupFailure) in
             var newest = TaskID(high: 0, low: 0)
             if !onlySettings {
                 try await requireBackupSupport(in: view)
@@ -37,19 +37,19 @@ extension NodeBackupService {
                 for ledger in view.ledgers {
                     let request = ExportRequest(
                         ledger: ledger.id, view: view.number, after: endPosition, upTo: endPosition, newest: newest)
-                    newest = max(newest, try await requestFromPrimary(ledger, .export, request).newest)
+                    newest = max(newest, try await callPrimaryRequiringReply(of: ledger, .export, request).newest)
                 }
             }
             guard let settings = await settingsService.currentSettings() else {
                 throw .unavailable(await healthService.notReadyReason() ?? "cluster membership is changing; try again")
             }
             var writer = BackupWriter(cluster: view.cluster, newest: newest, epoch: epoch, at: node.timestamp)
-            for setting in BackupSetting.settingsToBackUp(from: settings) { writer.add(setting) }
+            for setting in BackupSetting.settingsToBackUp(from: settings) { writer.writeSetting(setting) }
             return writer.finishPage(isLast: onlySettings)
         }
     }
 
-    private func nextPage(after cursor: ExportPageCursor, in view: View) async throws(BackupFailure) -> BackupPage {
+    private func exportPage(after cursor: ExportPageCursor, in view: View) async throws(BackupFailure) -> BackupPage {
         var writer = BackupWriter(cursor, epoch: epoch)
         var entries: [ExportedEntry] = []
         var reached: BackupPosition?
@@ -59,7 +59,7 @@ extension NodeBackupService {
                 ledger: ledger.id, view: view.number, after: cursor.position,
                 upTo: reached ?? .afterTask(cursor.newest),
                 newest: cursor.newest)
-            let part = try await requestFromPrimary(ledger, .export, request)
+            let part = try await callPrimaryRequiringReply(of: ledger, .export, request)
             entries += part.entries.map { ($0, ledger.id) }
             guard let position = part.stoppedAt else { continue }
             (reached, writer.cursor.slowestLedger) = (position, ledger.id)
@@ -68,8 +68,8 @@ extension NodeBackupService {
         entries.sort { $0.entry.position.precedes($1.entry.position) }
         if let root = cursor.position.incompleteWorkflow, entries.first?.entry.position.id != root, reached?.id != root
         {
-            // The workflow was evicted since the previous page, so its ledger is unknown. Close it under an arbitrary
-            // ledger.
+            // The previous page ended inside a workflow that has since been evicted. The backup still needs that
+            // workflow's end marker, and its ledger is unknown, so use any ledger.
             entries.insert((.workflowTrailer(root, nil), view.ledgers.first?.id ?? cursor.slowestLedger), at: 0)
         }
         var budget = Bound.backupPage.budget
@@ -77,10 +77,10 @@ extension NodeBackupService {
         let deadline = node.now + Limits.resultPartTimeout
         for (entry, ledger) in entries {
             let cost = entry.cost + Int(entry.record?.result?.detached?.byteCount ?? 0)
-            guard budget.count == 0 || node.now < deadline, budget.reserve(cost) else {
+            guard budget.count == 0 || node.now < deadline, budget.tryReserve(bytes: cost) else {
                 return writer.finishPage(isLast: false)
             }
-            writer.add(entry, of: ledger, result: try await fetchLargeResult(of: entry))
+            writer.writeLedgerEntry(entry, of: ledger, largeResult: try await fetchLargeResult(of: entry))
             writer.cursor.position = entry.position
         }
         if let reached { writer.cursor.position = reached }
@@ -90,7 +90,7 @@ extension NodeBackupService {
     /// Fetches the large result of the entry's task. Returns nil if the task has none, or the result is lost.
     private func fetchLargeResult(of entry: BackupEntry) async throws(BackupFailure) -> [UInt8]? {
         guard let (id, detached) = entry.record?.detachedResult else { return nil }
-        switch await largeResults.loadLargeResult(id, detached) {
+        switch await largeResults.loadLargeResult(id, location: detached) {
         case .available(let bytes): return bytes
         case .lost: return nil
         case .unreachable: throw .unavailable("no node that stores the result of task \(id.task) is reachable")
@@ -99,7 +99,7 @@ extension NodeBackupService {
 }
 
 extension Bound {
-    /// The size limit of a page. A page always has at least one entry, whose result may be almost as large as
-    /// `Limits.bodyBytes`.
+    /// The size limit of one backup page. A page can exceed the limit, because it always holds at least one entry, and
+    /// one result may be almost as large as `Limits.bodyBytes`.
     fileprivate static let backupPage = Bound(count: 10_000, bytes: 4 << 20)
 }

@@ -5,22 +5,24 @@ import ApusViews
 
 /// Restores the lines of a backup.
 ///
-/// All ledgers of one view report which of the tasks they already know. The other tasks are sent to the homes of their
-/// shards, like the tasks of a lost ledger, and are accepted only in that same view. Two requests with the same task
-/// therefore either reach the same home, or the later request finds the task of the earlier one, so no task is restored
-/// twice.
+/// First, every ledger reports which of the tasks it already has. Each remaining task is then sent to the ledger that
+/// is responsible for the task's shard. Both steps must happen in the same view. If two requests contain the same task,
+/// they therefore either send it to the same ledger, or the later request finds it already restored. No task is
+/// restored twice.
 extension NodeBackupService {
     func restoreBackup(_ bytes: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
-        let lines = try BackupLines(bytes, epoch: epoch)
+        let lines = try BackupLines(bytes, unixEpoch: epoch)
         let settings = options.keepsSettings ? [] : lines.settings
         var report = RestoreReport()
-        // Check the members' versions for settings too, because newer kinds of settings need the same support.
+        // Require backup support on all members even if only settings are restored, because older members cannot read
+        // the newer kinds of settings.
         if !settings.isEmpty || !lines.items.isEmpty {
-            try await retryingInStableView { (view) async throws(BackupFailure) in
+            try await withLatestViewRetrying { (view) async throws(BackupFailure) in
                 try await requireBackupSupport(in: view)
             }
         }
-        // Nodes of Apus 1.1 cannot read the ledger entry `restored`, whichever features its task uses.
+        // Restoring any task requires the current feature level, because nodes of Apus 1.1 cannot read the ledger entry
+        // `restored`.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
             switch await settingsService.raiseFeatureLevel() {
             case nil: break
@@ -34,26 +36,31 @@ extension NodeBackupService {
             _ = try await applySettingsChanges(report.paused.map { .queue($0, [.isPaused(true)]) })
         }
         let now = Timestamp(milliseconds: min(max(node.timestamp.milliseconds, 0), Limits.lastMillisecond))
-        // These queues were paused after the backup, perhaps because of the incident that led to the restore.
-        let stillPaused = settings.filter { $0.resumesQueue && node.view?.settings.queue($0.name).isPaused == true }
-            .map(\.name)
-        func restoreOperation(for setting: BackupSetting) -> SettingsOperation {
-            setting.restoreOperation(pausing: options.pausesQueues || stillPaused.contains(setting.name), at: now)
+        // Keep queues paused that were paused after the backup was made, perhaps because of the incident that led to
+        // the restore.
+        let stillPaused = settings.filter {
+            $0.resumesQueue && node.view?.settings.queueSettings(named: $0.name).isPaused == true
+        }
+        .map(\.name)
+        func operationToRestore(_ setting: BackupSetting) -> SettingsOperation {
+            setting.operationForRestore(
+                pausingQueue: options.pausesQueues || stillPaused.contains(setting.name), at: now)
         }
         var changed: [SettingsOperation] = []
         for setting in settings where setting.kind == "app" {
-            changed += try await applySettingsChanges([restoreOperation(for: setting)])
+            changed += try await applySettingsChanges([operationToRestore(setting)])
         }
-        changed += try await applySettingsChanges(settings.filter { $0.kind != "app" }.map(restoreOperation))
+        changed += try await applySettingsChanges(settings.filter { $0.kind != "app" }.map(operationToRestore))
         report.settings = changed.count
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
         report.stillPaused = options.pausesQueues ? [] : stillPaused
         report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
-        // Use half the limit, because each entry may also refer to its workflow, and all IDs must fit in one request.
-        let bound = Bound.backupPart.limited(to: min(node.configuration.tasksPerStep, Limits.partCount / 2))
-        for part in lines.items.splitIntoBatches(within: bound, cost: { $0.entry.cost }) {
-            try await retryingInStableView { (view) async throws(BackupFailure) in
-                try await restoreItems(part, in: view, isForeign: options.isForeign, &report)
+        // Use half of `Limits.partCount`, because each entry can contribute two IDs (its own and its workflow's), and
+        // all IDs must fit in one request.
+        let bound = Bound.backupPart.limited(toCount: min(node.configuration.tasksPerStep, Limits.partCount / 2))
+        for part in lines.items.splitIntoBatches(within: bound, byteSize: { $0.entry.cost }) {
+            try await withLatestViewRetrying { (view) async throws(BackupFailure) in
+                try await restoreEntries(part, in: view, isFromOtherCluster: options.isForeign, updating: &report)
             }
         }
         let named = lines.items.count { $0.entry.restoredID != nil } + lines.skippedTasks
@@ -72,10 +79,10 @@ extension NodeBackupService {
         guard let present = await settingsService.currentSettings() else {
             throw .unavailable(await healthService.notReadyReason() ?? "cluster membership is changing; try again")
         }
-        // Dropped: an operation that fails here is also rejected below, where the error is reported.
-        let needed = operations.filter { (try? present.applying($0, in: 0)) != present }
+        // Dropped: the rejection. The operation is kept and is rejected again below, where the error is thrown.
+        let needed = operations.filter { (try? present.applying($0, forViewNumber: 0)) != present }
         for part in needed.splitIntoBatches(
-            within: Bound(count: Limits.pendingChanges / 2, bytes: .max), cost: { _ in 0 })
+            within: Bound(count: Limits.pendingChanges / 2, bytes: .max), byteSize: { _ in 0 })
         {
             let outcomes = await withTaskGroup(of: SettingsOutcome.self) { group in
                 for operation in part { group.addTask { [self] in await settingsService.changeSettings(operation) } }
@@ -92,10 +99,11 @@ extension NodeBackupService {
         return needed
     }
 
-    private func restoreItems(
-        _ items: ArraySlice<BackupLines.Item>, in view: View, isForeign: Bool, _ report: inout RestoreReport
+    private func restoreEntries(
+        _ items: ArraySlice<BackupLines.Item>, in view: View, isFromOtherCluster: Bool,
+        updating report: inout RestoreReport
     ) async throws(BackupFailure) {
-        let routes = try await targetLedgers(for: items, in: view, isForeign: isForeign)
+        let routes = try await targetLedgers(for: items, in: view, isFromOtherCluster: isFromOtherCluster)
         for ledger in view.ledgers {
             var entries: [BackupEntry] = []
             for (item, route) in zip(items, routes) where route == ledger.id {
@@ -118,15 +126,15 @@ extension NodeBackupService {
 
     /// Returns the ledger into which to restore each item, or nil for an item that is skipped.
     private func targetLedgers(
-        for items: ArraySlice<BackupLines.Item>, in view: View, isForeign: Bool
+        for items: ArraySlice<BackupLines.Item>, in view: View, isFromOtherCluster: Bool
     ) async throws(BackupFailure) -> [LedgerID?] {
         let ids = Set(items.flatMap { [$0.entry.restoredID, $0.entry.position.id] }.compactMap(\.self)).sorted()
         var holders: [TaskID: LedgerID] = [:]
         var known: Set<TaskID> = []
         var possiblyEvicted: [LedgerID: Set<TaskID>] = [:]
         for ledger in ids.isEmpty ? [] : view.ledgers {
-            let responses = try await requestFromPrimary(
-                ledger, .recognize, LedgerRequest(ledger: ledger.id, view: view.number, elements: ids))
+            let responses = try await callPrimaryRequiringReply(
+                of: ledger, .recognize, LedgerRequest(ledger: ledger.id, view: view.number, elements: ids))
             guard responses.count == ids.count else { throw .ledgerChanging(ledger) }
             for (id, response) in zip(ids, responses) {
                 if response == .present { holders[id] = ledger.id }
@@ -138,9 +146,9 @@ extension NodeBackupService {
             if let id = item.entry.restoredID, !known.insert(id).inserted { return nil }
             guard let shard = item.entry.shard else { return item.entry.position.id.flatMap { holders[$0] } }
             guard let id = item.entry.restoredID else { return view.homeLedger(of: shard)?.id }
-            // Ledger IDs are unique only within a cluster, so a ledger's eviction history applies only in the cluster
-            // that made the backup.
-            if item.cluster == view.cluster, !isForeign,
+            // Skip a task that may have finished and been evicted from its ledger. This check applies only in the
+            // cluster that made the backup, because ledger IDs are unique only within a cluster.
+            if item.cluster == view.cluster, !isFromOtherCluster,
                 possiblyEvicted[item.ledger]?.contains(id) == true || view.wasLedgerDeletedAfterDraining(item.ledger)
             {
                 return nil
@@ -150,8 +158,8 @@ extension NodeBackupService {
         }
     }
 
-    /// Stores an item's large result in this cluster, and returns the entry with the new holders. The original holders
-    /// belong to the exporting cluster.
+    /// Stores a task's large result on nodes of this cluster, and returns the entry updated to name those nodes. The
+    /// nodes named in the backup belong to the exporting cluster.
     private func storeLargeResult(
         of item: BackupLines.Item, in ledger: LedgerAssignment
     ) async throws(BackupFailure) -> BackupEntry {
@@ -164,7 +172,8 @@ extension NodeBackupService {
             }
             detached = stored
         } else {
-            // The backup lacks the result. Naming a holder that does not have it makes clients see `result_lost`.
+            // The backup lacks the result. Name a node that does not store it, so that clients get the error
+            // `result_lost`.
             detached.holders = [ledger.primary]
         }
         record.result = .detached(detached)
@@ -177,8 +186,8 @@ extension NodeBackupService {
 }
 
 extension View {
-    /// Returns whether a ledger was deleted because all its tasks had finished. Returns false if the list of lost
-    /// ledgers is full, because a lost ledger may then be missing from the list.
+    /// Returns whether a ledger was deleted because all its tasks had finished, as opposed to being lost. Returns false
+    /// if the view's list of lost ledgers is full, because the list may then be incomplete.
     fileprivate func wasLedgerDeletedAfterDraining(_ id: LedgerID) -> Bool {
         ledger(id) == nil && id < nextLedger && losses.count < Limits.lostLedgers
             && !losses.contains { $0.ledger == id }
@@ -186,7 +195,8 @@ extension View {
 }
 
 extension BackupEntry {
-    /// The ID of the task or workflow that this entry restores. Nil for keys and for the end of a workflow.
+    /// The ID of the task or workflow that this entry restores. Nil for an idempotency key and for a workflow's end
+    /// marker.
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
 
     /// The queues in which restoring this entry may start tasks.

@@ -14,9 +14,10 @@ struct NodeBackupService: BackupService {
     /// The Unix epoch on this node's monotonic clock.
     var epoch: Instant { node.now - .milliseconds(node.timestamp.milliseconds) }
 
-    /// Runs `work` with the current view, and briefly retries with the latest view while the cluster is unavailable.
-    func retryingInStableView<Value>(
-        _ work: (View) async throws(BackupFailure) -> Value
+    /// Runs `operation` with the current view. If it throws `.unavailable`, retries with the latest view for up to
+    /// `Limits.ownerRetryTimeout`.
+    func withLatestViewRetrying<Value>(
+        _ operation: (View) async throws(BackupFailure) -> Value
     ) async throws(BackupFailure) -> Value {
         let startedAt = node.now
         while true {
@@ -24,7 +25,7 @@ struct NodeBackupService: BackupService {
                 throw .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
             }
             do {
-                return try await work(view)
+                return try await operation(view)
             } catch {
                 guard case .unavailable = error, node.now - startedAt < Limits.ownerRetryTimeout else { throw error }
             }
@@ -32,7 +33,7 @@ struct NodeBackupService: BackupService {
         }
     }
 
-    /// Throws unless all members support backups. An older version would not even reject the requests, and could not
+    /// Throws unless all members support backups. An older member would never respond to backup requests, and could not
     /// read the entries that a restore writes.
     func requireBackupSupport(in view: View) async throws(BackupFailure) {
         switch await settingsService.upgradeBlocker(for: Limits.waitsFeatureLevel, in: view) {
@@ -42,10 +43,11 @@ struct NodeBackupService: BackupService {
         }
     }
 
-    /// Calls the primary of a ledger, and throws if the reply is nil because the ledger is moving.
+    /// Calls the primary of a ledger and returns its reply. Throws if the reply is nil, which means that the ledger is
+    /// moving to another node.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
-    func requestFromPrimary<Request, Reply>(
-        _ ledger: LedgerAssignment, _ call: Call<Request, Reply?>, _ request: Request
+    func callPrimaryRequiringReply<Request, Reply>(
+        of ledger: LedgerAssignment, _ call: Call<Request, Reply?>, _ request: Request
     ) async throws(BackupFailure) -> Reply {
         guard let reply = try await callPrimary(of: ledger, call, request) else { throw .ledgerChanging(ledger) }
         return reply

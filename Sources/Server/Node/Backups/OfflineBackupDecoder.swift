@@ -4,10 +4,10 @@ import ApusTaskLedger
 
 /// Decodes a backup exactly as a restore does, for `apus restore --dry-run`.
 package enum OfflineBackupDecoder: BackupDecoder {
-    package static func decodeAndCount(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents)
+    package static func decodeAndCount(_ lines: [UInt8], firstLineNumber: Int, addingTo contents: inout BackupContents)
         throws(BackupFailure)
     {
-        let lines = try BackupLines(lines, epoch: .zero, firstLine: firstLine)
+        let lines = try BackupLines(lines, unixEpoch: .zero, firstLineNumber: firstLineNumber)
         for setting in lines.settings { contents.settings[setting.kind, default: []].append(setting.name) }
         for item in lines.items {
             switch item.entry {

@@ -4,48 +4,53 @@ import ApusViews
 
 /// Handles export and restore requests, and the outcomes of scheduled backups, on the primary of a ledger.
 extension OwnedQueue {
-    /// Returns whether this node holds a permit and has the view with this number. A node that may have been replaced
-    /// could lack newer tasks.
+    /// Returns whether this node has the view with this number, and a majority has recently confirmed that the node is
+    /// current. Without that confirmation, the node may have been replaced and could lack newer tasks.
     private func canServeBackupRequests(inView number: UInt64) -> Bool { isAuthoritative && view?.number == number }
 
-    func handleExport(_ request: ExportRequest, _ reply: @escaping @Sendable (ExportPart?) -> Void) {
+    func handleExportRequest(_ request: ExportRequest, reply: @escaping @Sendable (ExportPart?) -> Void) {
         let number = commits.nextRequestNumber()
         guard canServeBackupRequests(inView: request.view),
-            let part = owner.export(request, request: number, at: node.now, timestamp: node.timestamp)
+            let part = owner.exportBackupPart(request, requestID: number, at: node.now, timestamp: node.timestamp)
         else { return reply(nil) }
-        whenCommitted(number) { reply($0 ? part : nil) }
+        whenCommitted(requestNumber: number) { reply($0 ? part : nil) }
         scheduleTurn()
     }
 
-    func handleTaskPresenceRequest(
-        _ request: LedgerRequest<TaskID>, _ reply: @escaping @Sendable ([TaskPresence]?) -> Void
+    func reportWhichTasksExist(
+        _ request: LedgerRequest<TaskID>, reply: @escaping @Sendable ([TaskPresence]?) -> Void
     ) {
         let number = commits.nextRequestNumber()
         guard canServeBackupRequests(inView: request.view),
-            let known = owner.checkPresence(of: request.elements, in: request.ledger, request: number, at: node.now)
+            let known = owner.queryPresence(
+                ofTasks: request.elements, in: request.ledger, requestID: number, at: node.now)
         else { return reply(nil) }
-        whenCommitted(number) { reply($0 ? known : nil) }
+        whenCommitted(requestNumber: number) { reply($0 ? known : nil) }
         scheduleTurn()
     }
 
-    func handleRestore(_ request: LedgerRequest<BackupEntry>, _ reply: @escaping @Sendable (RestoreDecision) -> Void) {
+    func restoreBackupEntries(
+        _ request: LedgerRequest<BackupEntry>, reply: @escaping @Sendable (RestoreDecision) -> Void
+    ) {
         guard canServeBackupRequests(inView: request.view), !isDraining, !node.ledgerWriter.isCongested else {
             return reply(.retryLater)
         }
         guard !node.ledgerWriter.isFull else { return reply(.full) }
         let number = commits.nextRequestNumber()
         let decision = owner.restore(
-            request.elements, into: request.ledger, request: number, at: node.now, timestamp: node.timestamp)
+            request.elements, into: request.ledger, requestID: number, at: node.now, timestamp: node.timestamp)
         guard case .done = decision else { return reply(decision) }
-        whenCommitted(number) { reply($0 ? decision : .retryLater) }
+        whenCommitted(requestNumber: number) { reply($0 ? decision : .retryLater) }
         scheduleTurn()
     }
 
-    /// Records the outcome of a scheduled backup in its schedule's ledger, and logs a failure.
-    func handleBackupFinished(_ task: TaskRecord) {
-        guard let name = task.spec.firing?.schedule, let schedule = view?.settings.schedule(name),
+    /// Records the outcome of a scheduled backup in the ledger that stores its schedule. Logs an error if the backup
+    /// did not complete.
+    func recordScheduledBackupOutcome(of task: TaskRecord) {
+        guard let name = task.spec.firing?.schedule, let schedule = view?.settings.schedule(named: name),
             let home = view?.homeLedger(ofSchedule: name),
-            owner.recordBackupOutcome(task, of: name, created: schedule.createdAt, in: home.id, at: node.now)
+            owner.recordBackupOutcomeIfNew(
+                of: task, schedule: name, scheduleCreatedAt: schedule.createdAt, in: home.id, at: node.now)
         else { return }
         scheduleTurn()
         guard task.status != .completed else { return }

@@ -7,32 +7,34 @@ import ApusWire
 // RPCs for node status, membership and consensus.
 extension Call {
     static var status: Call<Void, NodeStatus> {
-        .init(.status, from: .knownPeers, .none, .nodeStatus, by: \.queue) { queue, _, _ in queue.status() }
+        .init(.status, from: .knownPeers, .none, .nodeStatus, by: \.queue) { queue, _, _ in queue.currentNodeStatus() }
     }
 
-    /// Performs an administrative request that a client sent to another node.
+    /// Performs an administrative request that another node forwards on behalf of a client. The reply is false if the
+    /// request is unsupported.
     static var adminRequest: Call<NodeAdminRequest, Bool> {
         .init(.order, from: .members, .nodeAdminRequest, .bool, by: \.queue) { queue, request, _ in
-            queue.node.components.node.handleNodeCommand(request)
+            queue.node.components.node.executeIfSupported(request)
         }
     }
 
-    /// Returns the status of the named schedule, or of all schedules whose home is the receiving node.
+    /// Returns the status of the named schedule. If the name is nil, returns the statuses of all schedules that the
+    /// receiving node runs.
     static var schedules: Call<String?, [ScheduleStatus]> {
         .init(.schedules, from: .members, .scheduleName, .scheduleStatuses, by: \.queue) { queue, name, _ in
-            queue.node.schedules.statuses(named: name)
+            queue.node.schedules.statuses(ofScheduleNamed: name)
         }
     }
 
     /// Exchanges the complete gossip state of two nodes.
     static var pushPull: Call<[MemberRecord], [MemberRecord]> {
         .init(.pushPull, from: .anyNode, .members, .members, by: \.membership) { membership, records, caller in
-            membership.handlePushPull(records, from: caller)
+            membership.mergeAndReturnMemberList(records, from: caller)
         }
     }
 
-    /// Requests a short-lived permit to start tasks from a voter. The reply also informs a removed node that a newer
-    /// view exists.
+    /// Requests a short-lived permit from a voter, which the caller needs in order to start tasks. If the caller's view
+    /// is outdated, the reply names the newer view.
     static var permit: Call<PermitRequest, PermitReply> {
         .init(.permit, from: .anyNode, .permitRequest, .permitReply, in: \.fence) { fence, request, caller in
             fence.handlePermitRequest(request, from: caller)
@@ -42,7 +44,7 @@ extension Call {
     /// Replies once the receiving node has installed the view with this number, or a later view.
     static var awaitView: Call<UInt64, Void> {
         .init(.installed, from: .members, .number, .none, deferredIn: \.views) { views, number, _, reply in
-            views.propagation.whenInstalled(number) { reply(()) }
+            views.propagation.whenViewInstalled(number: number) { reply(()) }
         }
     }
 
@@ -53,23 +55,23 @@ extension Call {
         }
     }
 
-    /// Delivers information that the voters need to plan the next view.
+    /// Delivers a request for a view change to a voter, such as a replica promotion or a settings change.
     static var evidence: Call<ViewChangeRequest, Void> {
         .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in
-            views.handleViewChangeRequest(evidence)
+            views.recordViewChangeRequest(evidence)
         }
     }
 }
 
 extension RPCClient {
-    func notifyVoters(of view: View, _ evidence: ViewChangeRequest) {
+    func notifyVoters(of view: View, about evidence: ViewChangeRequest) {
         for voter in view.voters.compactMap({ node.nodeID(named: $0.name) }) { notify(.evidence, evidence, to: voter) }
     }
 }
 
 extension Codec {
     static var members: Codec<[MemberRecord]> {
-        .array(of: .memberRecord, upTo: Limits.members * 4, "members")
+        .array(of: .memberRecord, upTo: Limits.members * 4, fieldName: "members")
     }
     static var scheduleStatuses: Codec<[ScheduleStatus]> {
         .init({ $0.writeScheduleStatuses($1) }, { try $0.readScheduleStatuses() })

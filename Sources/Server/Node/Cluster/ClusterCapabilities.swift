@@ -5,15 +5,15 @@ import Synchronization
 /// The task types and queues that other nodes and workers serve, as far as this node knows. Callable from any thread.
 final class ClusterCapabilities: Sendable {
     private struct State {
-        /// The task types and queues that each peer runs. A peer that has been down for less than a day is expected
-        /// back, so tasks of its types are still accepted.
+        /// The task types and queues that each peer runs. An entry is kept for a day after the peer goes down, so that
+        /// tasks of its types are still accepted while it is expected to return.
         var peers = Table<NodeName, (process: NodeID, types: Set<String>, queues: [String])>(
             "task_types_of_nodes", limit: 4 * Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
         /// The union of all types in `peers`.
-        var typesOfOthers: Set<String> = []  // Bound: the types in `peers`.
-        var typesOfWorkers: Set<String> = []  // Bound: `Limits.workerTypes`.
+        var typesOfOthers: Set<String> = []  // Bound: at most one entry per task type in `peers`.
+        var typesOfWorkers: Set<String> = []  // Bound: at most `Limits.workerTypes` entries.
 
-        mutating func recomputeTypesOfOthers(at now: Instant) {
+        mutating func recomputePeerTaskTypes(at now: Instant) {
             typesOfOthers = peers.unexpiredEntries(at: now).reduce(into: []) { $0.formUnion($1.value.types) }
         }
     }
@@ -33,34 +33,35 @@ final class ClusterCapabilities: Sendable {
     }
 
     /// Returns the task types that a process has advertised, or nil if it has not advertised any yet.
-    func taskTypes(of id: NodeID) -> Set<String>? {
+    func taskTypes(of peer: NodeID) -> Set<String>? {
         state.withLock { [now = clock.now] state in
-            state.peers.value(of: id.name, at: now).flatMap { $0.process == id ? $0.types : nil }
+            state.peers.value(of: peer.name, at: now).flatMap { $0.process == peer ? $0.types : nil }
         }
     }
 
     /// Returns the queues that a process has advertised. Empty means all queues.
-    func queues(of id: NodeID) -> [String] {
+    func queues(of peer: NodeID) -> [String] {
         state.withLock { [now = clock.now] state in
-            state.peers.value(of: id.name, at: now).flatMap { $0.process == id ? $0.queues : nil } ?? []
+            state.peers.value(of: peer.name, at: now).flatMap { $0.process == peer ? $0.queues : nil } ?? []
         }
     }
 
-    func setTaskTypes(_ types: Set<String>, in queues: [String], of id: NodeID) {
+    func recordCapabilities(taskTypes types: Set<String>, queues: [String], of peer: NodeID) {
         state.withLock { [now = clock.now] state in
-            state.peers.set(id.name, to: (id, types, queues), at: now)
-            state.recomputeTypesOfOthers(at: now)
+            state.peers.set(peer.name, to: (peer, types, queues), at: now)
+            state.recomputePeerTaskTypes(at: now)
         }
     }
 
     /// Removes the task types of nodes that have been gone for a day.
     ///
-    /// - Parameter linked: The nodes whose entries are renewed, because a node advertises only once per link.
-    func expireDepartedNodes(except linked: [NodeName]) {
+    /// - Parameter connectedNodes: The nodes whose entries are renewed here, because a node advertises its types only
+    ///   once per connection.
+    func expireDepartedNodes(except connectedNodes: [NodeName]) {
         state.withLock { [now = clock.now] state in
-            for name in linked { state.peers.renew(name, at: now) }
+            for name in connectedNodes { state.peers.resetExpiry(of: name, at: now) }
             state.peers.removeExpired(at: now)
-            state.recomputeTypesOfOthers(at: now)
+            state.recomputePeerTaskTypes(at: now)
         }
     }
 

@@ -2,7 +2,7 @@ import ApusPeers
 import ApusPrimitives
 import Synchronization
 
-/// Records why and since when this node has had no link to each disconnected peer.
+/// Records, for each disconnected peer, when and why the connection was lost.
 final class MissingLinks: Sendable {
     struct Gap: Sendable {
         var since: Instant
@@ -10,19 +10,20 @@ final class MissingLinks: Sendable {
         var reason: LinkEnd
     }
 
-    private let gaps = Mutex<[NodeName: Gap]>([:])  // Bound: one entry per member.
+    private let gaps = Mutex<[NodeName: Gap]>([:])  // Bound: at most `Limits.members` entries.
 
     /// Returns the prefix of the missing-link warning. Nodes of every release search each other's status for this
     /// prefix, so it must not change.
-    static func warningPrefix(from one: NodeName, to other: NodeName) -> String {
-        "\(one) has had no link to \(other) since "
+    static func warningPrefix(from reporter: NodeName, to peer: NodeName) -> String {
+        "\(reporter) has had no link to \(peer) since "
     }
 
     func recordLinkUp(to name: NodeName) { gaps.withLock { $0[name] = nil } }
 
-    func recordLinkDown(to name: NodeName, _ reason: LinkEnd, at now: Instant) {
+    func recordLinkDown(to name: NodeName, reason: LinkEnd, at now: Instant) {
         gaps.withLock { gaps in
-            // Nodes may use a new name on each start, so the table must be bounded.
+            // Clear the table when it is full. Nodes may use a new name on each start, so it could otherwise grow
+            // forever.
             if gaps.count >= Limits.members { gaps = [:] }
             gaps[name] = Gap(since: gaps[name]?.since ?? now, reason: reason)
         }
@@ -93,7 +94,7 @@ extension LinkEnd {
         }
     }
 
-    /// Advice for the operator, or nil if the network is the likely cause.
+    /// Advice for the operator on fixing this failure, or nil if the network is the likely cause.
     fileprivate var remedy: String? {
         switch self {
         case .refused(.versions): "upgrade the older node"

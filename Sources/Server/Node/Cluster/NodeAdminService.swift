@@ -12,26 +12,26 @@ struct NodeAdminService: AdminService {
     private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
 
-    func drain(leave: Bool) async {
+    func drain(thenLeave: Bool) async {
         await components.queue.drain()
         await components.slots.drain()
-        if leave { components.node.requestStop(NodeCore.leaveRequestedByClient) }
+        if thenLeave { components.node.requestStop(reason: NodeCore.leaveRequestedByClient) }
     }
 
-    /// Drains a member. If the node should leave but is already dead and not in the view, notifies all nodes that it
-    /// will not return.
-    func drainNode(_ name: NodeName, leave: Bool) async -> NodeAdminOutcome {
+    /// Drains a member, and makes it leave the cluster if `leave` is true. If that member is already dead and no longer
+    /// in the view, `leave` instead notifies all nodes that it will not return.
+    func drainNode(_ name: NodeName, thenLeave: Bool) async -> NodeAdminOutcome {
         let dead = await components.membership.members.first { $0.id.name == name && $0.state == .dead }
-        guard leave, let dead, node.view?.member(name) == nil else {
-            return await sendAdminRequest(to: name, leave ? .leave : .drain)
+        guard thenLeave, let dead, node.view?.member(name) == nil else {
+            return await sendAdminRequest(to: name, thenLeave ? .leave : .drain)
         }
         let (responses, missing) = await fanOut.callAllNodes(.adminRequest, .dismiss(dead.id), within: .seconds(2))
         return responses.values.allSatisfy(\.self) && missing.isEmpty
             ? .accepted : .unavailable("the command did not reach \(missing.map(\.rawValue).joined(separator: ", "))")
     }
 
-    func setLogLevel(_ level: Logger.Level, for time: Duration?, on name: NodeName) async -> NodeAdminOutcome {
-        await sendAdminRequest(to: name, .log(level.rawValue, for: time))
+    func setLogLevel(_ level: Logger.Level, for duration: Duration?, on name: NodeName) async -> NodeAdminOutcome {
+        await sendAdminRequest(to: name, .log(level.rawValue, for: duration))
     }
 
     private func sendAdminRequest(to name: NodeName, _ request: NodeAdminRequest) async -> NodeAdminOutcome {
@@ -67,8 +67,8 @@ struct NodeAdminService: AdminService {
         guard let report = await recoveryReport() else {
             return .unavailable("\(node.name) has not joined a cluster yet")
         }
-        let result = await node.awaitOnLoop { [node] done in
-            node.views.forceView(abandoningLedgers: abandoningLedgers, done)
+        let result = await node.awaitCallbackOnLoop { [node] done in
+            node.views.forceView(abandoningLedgers: abandoningLedgers, completion: done)
         }
         switch result {
         case .success(let view): return .forced(viewNumber: view.number, report)

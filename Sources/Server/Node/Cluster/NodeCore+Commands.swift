@@ -2,15 +2,15 @@ import ApusPrimitives
 import ApusWire
 import Logging
 
-/// Handles operator commands for this node, which any node may have forwarded.
+/// Handles operator commands that are addressed to this node, whether received directly or forwarded by another node.
 extension NodeCore {
     /// Executes a command, and returns false if this node does not support it. Must be called on the event loop.
-    func handleNodeCommand(_ command: NodeAdminRequest) -> Bool {
+    func executeIfSupported(_ command: NodeAdminRequest) -> Bool {
         switch command {
         case .drain: context.components.queue.onLoop { $0.drain() }
         case .leave:
             context.components.queue.onLoop { $0.drain() }
-            requestStop(Self.leaveRequestedByClient)
+            requestStop(reason: Self.leaveRequestedByClient)
         case .log(let name, let time):
             guard let shared = context.configuration.logLevel, let level = Logger.Level(rawValue: name) else {
                 return false

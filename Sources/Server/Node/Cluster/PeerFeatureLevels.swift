@@ -10,24 +10,24 @@ import ApusWire
 final class PeerFeatureLevels: @unchecked Sendable {
     private let node: NodeContext
     /// The feature level that each process has reported.
-    private var levels: [NodeID: UInt64] = [:]  // Bound: one entry per member.
+    private var levels: [NodeID: UInt64] = [:]  // Bound: at most one entry per member.
 
     init(_ node: NodeContext) { self.node = node }
 
-    /// Calls `done` with whether the node is reachable and supports `featureLevel`. An older release would ignore an
-    /// unknown request, and the caller would wait for the timeout.
-    func checkSupport(
-        _ name: NodeName, featureLevel: UInt64, _ done: @escaping @Sendable (Bool) -> Void
+    /// Calls `completion` with true if the node is reachable and supports `featureLevel`. Check this before sending a
+    /// newer kind of request, because an older release never responds to a request that it does not know.
+    func queryWhetherPeer(
+        _ name: NodeName, supportsFeatureLevel: UInt64, completion: @escaping @Sendable (Bool) -> Void
     ) {
-        guard name != node.name else { return done(true) }
-        guard let peer = node.links.peers[name], node.rpc.isReachable(peer) else { return done(false) }
-        if let known = levels[peer] { return done(known >= featureLevel) }
+        guard name != node.name else { return completion(true) }
+        guard let peer = node.links.peers[name], node.rpc.isReachable(peer) else { return completion(false) }
+        if let known = levels[peer] { return completion(known >= supportsFeatureLevel) }
         node.rpc.call(.status, (), at: peer, within: .seconds(2)) { [self] result in
-            // Dropped: an unresponsive node is queried again later, and other components report its absence.
+            // Dropped: the RPC error. The next check retries, and other components report an absent node.
             if case .success(let status) = result {
                 levels[peer] = status.featureLevel
             }
-            done((levels[peer] ?? 0) >= featureLevel)
+            completion((levels[peer] ?? 0) >= supportsFeatureLevel)
         }
     }
 

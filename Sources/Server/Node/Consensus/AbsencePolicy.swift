@@ -1,10 +1,11 @@
 import ApusPrimitives
 import ApusViews
 
-/// Determines how long a member that this process has never heard from may still appear.
+/// Determines how long to wait for a member that the view lists but that gossip has never reported, before treating it
+/// as dead.
 struct AbsencePolicy {
     private let startedAt: Instant
-    /// The time at which the view was installed or the process started.
+    /// The time at which the latest view was installed, or the process start time if no view has been installed.
     private var installedAt: Instant
     /// Whether the whole cluster was down when this process started.
     private var wasColdStart = false
@@ -17,9 +18,9 @@ struct AbsencePolicy {
     mutating func recordViewInstalled(at now: Instant) { installedAt = now }
     mutating func recordColdStart() { wasColdStart = true }
 
-    /// Returns whether a member that gossip has never reported counts as gone. After a cold start, members get longer to
-    /// appear.
-    func treatsAbsentAsGone(at now: Instant) -> Bool {
+    /// Returns whether members that gossip has never reported now count as dead. If the whole cluster was restarted,
+    /// members get longer to appear.
+    func treatsUnseenMembersAsDead(at now: Instant) -> Bool {
         now - installedAt > Limits.absentMemberTimeout && (!wasColdStart || now - startedAt > Limits.coldStartTimeout)
     }
 

@@ -1,38 +1,39 @@
 import ApusPrimitives
 
-/// Tracks how far the voters' wall clocks are ahead of this node's clock. Skew matters because a delayed task starts by
-/// its owner's clock.
+/// Tracks the offsets between the voters' wall clocks and this node's clock. Skew matters because the clock of the node
+/// that owns a delayed task determines when the task starts.
 struct ClockSkew {
     /// The offset of each voter's clock. Zero if the clocks agree within the tolerance.
-    private var offsets: [NodeName: Duration] = [:]  // Bound: one entry per voter.
+    private var offsets: [NodeName: Duration] = [:]  // Bound: at most one entry per voter.
 
     /// Records a clock sample from a voter.
     ///
     /// - Parameters:
-    ///   - theirs: The voter's time when it responded.
-    ///   - mine: This node's current time.
-    ///   - trip: The round-trip time of the request. `theirs` is assumed to be half that old.
+    ///   - peerTime: The voter's time when it responded.
+    ///   - localTime: This node's current time.
+    ///   - roundTrip: The round-trip time of the request. The response is assumed to have taken half of this time.
     mutating func recordSample(
-        peerTime theirs: Timestamp, from name: NodeName, localTime: Timestamp, roundTrip trip: Duration,
+        peerTime: Timestamp, from name: NodeName, localTime: Timestamp, roundTrip: Duration,
         voters: [NodeName]
     ) {
         offsets = offsets.filter { voters.contains($0.key) }
-        let difference = theirs.milliseconds.subtractingReportingOverflow(localTime.milliseconds)
-        let known = Duration.milliseconds(difference.overflow ? 0 : difference.partialValue) + trip / 2
-        // An offset within the round-trip time cannot be measured.
-        offsets[name] = known.magnitude > trip + Limits.clockSkewThreshold ? known : .zero
+        let difference = peerTime.milliseconds.subtractingReportingOverflow(localTime.milliseconds)
+        let known = Duration.milliseconds(difference.overflow ? 0 : difference.partialValue) + roundTrip / 2
+        // Treat a small offset as zero, because the measurement error can be as large as the round-trip time.
+        offsets[name] = known.magnitude > roundTrip + Limits.clockSkewThreshold ? known : .zero
     }
 
     private var skewed: [NodeName: Duration] { offsets.filter { $0.value != .zero } }
 
-    /// How far this node's clock is ahead of most other clocks, or nil if it agrees with them.
+    /// How far this node's clock is ahead of most voters' clocks; negative if it is behind. Nil if it agrees with at
+    /// least half of them.
     var ownSkew: Duration? {
         let sorted = skewed.values.sorted()
         guard sorted.count * 2 > offsets.count else { return nil }
         return .zero - sorted[sorted.count / 2]
     }
 
-    func warning(for name: NodeName) -> String? {
+    func skewWarning(forLocalNode name: NodeName) -> String? {
         guard let error = ownSkew else { return nil }
         let others = skewed.keys.sorted()
         // With two nodes, either clock may be wrong, so only the node with the lower name warns.

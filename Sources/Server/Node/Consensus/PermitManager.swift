@@ -3,24 +3,25 @@ import ApusMembership
 import ApusPrimitives
 import ApusViews
 
-/// Renews this node's permit to start tasks, gives it up after a pause, and tracks the fencing delays during which
-/// deposed nodes may still start tasks (rules R3 and R4).
+/// Manages this node's permit: the short-lived permission from a majority of voters to start tasks. The manager renews
+/// the permit, and revokes it after a process pause. It also tracks the fencing delays: the waits after a failover
+/// during which a replaced node's permit may still be valid (rules R3 and R4).
 ///
 /// Without a permit, the node starts, grants and accepts no tasks. The queue and the slot pool are notified when the
 /// permit is gained or lost, and `gate` is checked again right before each handler call.
 ///
 /// A permit request names the view that the node acts on, so it is sent only after the queue and the slot pool have
-/// installed that view (`handleViewInstalled`). Permits use the clock that keeps running while the machine sleeps.
-/// Fencing delays do not need that clock, because a stopped clock only lengthens them.
+/// installed that view (`updatePermit(forInstalledView:)`). Permits use the clock that keeps running while the machine
+/// sleeps. Fencing delays do not need that clock, because a stopped clock only lengthens them.
 ///
-/// Once the node drains, the gate stays closed, because peers take over its ledgers without a fencing delay
+/// Once the node drains, `gate` stays closed, because peers take over its ledgers without a fencing delay
 /// (`FencingDelays`).
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class PermitManager: @unchecked Sendable {
     let node: NodeContext
 
-    /// The permit state that handler threads check.
+    /// A thread-safe copy of whether this node may start tasks. A thread checks it right before calling a handler.
     let gate = PermitWindow()
 
     private var permit = StartPermit()
@@ -32,12 +33,13 @@ final class PermitManager: @unchecked Sendable {
     private let expiryAlarm: Alarm<Instant>
     private var isStopped = false
     private var isDraining = false
-    /// Whether each voter's process reported support for ledger successions. See `SuccessionSupport`.
-    private var knowsSuccessions: [NodeName: (process: NodeID, isSo: Bool)] = [:]  // Bound: one entry per member.
+    /// For each voter, whether its current process supports successions, in which a new node takes over the ledger of a
+    /// departed node. See `SuccessionSupport`.
+    private var knowsSuccessions: [NodeName: (process: NodeID, isSo: Bool)] = [:]  // Bound: at most one entry per member.
 
     private(set) var clockSkew = ClockSkew()
 
-    init(_ node: NodeContext, known view: View?) {
+    init(_ node: NodeContext, storedView view: View?) {
         self.node = node
         expiryAlarm = Alarm(on: node.scheduler)
         fencingDelays = FencingDelays(known: view, at: node.now)
@@ -65,14 +67,15 @@ final class PermitManager: @unchecked Sendable {
         let sentAt = node.now
         let voters = view.voters.map(\.name)
         let request = PermitRequest(
-            requester: node.identity, view: view.number, number: permit.registerRequest(at: clock))
+            requester: node.identity, view: view.number, number: permit.issueRequestNumber(at: clock))
         for voter in view.voters {
             guard let process = node.nodeID(named: voter.name) else { continue }
             node.rpc.call(.permit, request, at: process, within: Limits.permitLifetime) { [self] result in
-                guard let reply = node.valueOrLog(result, at: .request, "the quorum check will be retried") else {
+                guard let reply = node.valueOrLogError(result, at: .request, effect: "the quorum check will be retried")
+                else {
                     return
                 }
-                recordSuccessionSupport(reply.supportsSuccession, of: process)
+                recordSuccessionSupport(isSupported: reply.supportsSuccession, of: process)
                 if let time = reply.time, process != node.identity {
                     clockSkew.recordSample(
                         peerTime: time, from: process.name, localTime: node.timestamp, roundTrip: node.now - sentAt,
@@ -86,13 +89,13 @@ final class PermitManager: @unchecked Sendable {
     private func handlePermitReply(_ reply: PermitReply, from name: NodeName) {
         switch reply.verdict {
         case .granted:
-            permit.recordGrant(reply.number, by: StoreHolder(name: name, store: reply.disk))
+            permit.recordGrant(forRequest: reply.number, by: StoreHolder(name: name, store: reply.disk))
             updatePermitValidity()
         case .withheld:
             break
         case .outdated(let newest):
             guard let address = view?.member(name)?.profile.peer else { return }
-            node.views.handleViewNumber(newest, from: name, address: address)
+            node.views.handleAdvertisedViewNumber(newest, from: name, address: address)
         }
     }
 
@@ -105,12 +108,12 @@ final class PermitManager: @unchecked Sendable {
         return reply
     }
 
-    private func recordSuccessionSupport(_ isSo: Bool, of process: NodeID) {
+    private func recordSuccessionSupport(isSupported isSo: Bool, of process: NodeID) {
         if let known = knowsSuccessions[process.name], known.process == process, known.isSo == isSo { return }
         // Nodes may use a new name on each start, so drop the entries of former peers.
         knowsSuccessions = knowsSuccessions.filter { node.links.peers[$0.key] != nil }
         knowsSuccessions[process.name] = (process, isSo)
-        node.views.replan()
+        node.views.planNextViewIfNeeded()
     }
 
     func successionSupport(in view: View) -> SuccessionSupport {
@@ -140,28 +143,31 @@ final class PermitManager: @unchecked Sendable {
         node.components.queue.onLoop { $0.handleReadinessChange() }
     }
 
-    /// Gives up the permit after the event loop stalled, because the cluster may have replaced this node in the
-    /// meantime.
-    func handlePause(lasting gap: Duration) {
+    /// Revokes this node's permit to start tasks after the event loop stalled, and requests a new one. The cluster may
+    /// have replaced this node during the stall.
+    func revokePermitAfterProcessPause(lasting duration: Duration) {
         node.logger.warning(
             "this node's process was paused; it starts no tasks until a majority of voters responds",
-            metadata: ["for": "\(gap)"])
-        permit.handlePause()
+            metadata: ["for": "\(duration)"])
+        permit.revokeAfterProcessPause()
         updatePermitValidity()
         requestPermit()
     }
 
-    /// Closes the gate permanently. Must be called before any peer learns that this node is draining.
+    /// Permanently prevents this node from starting tasks. Must be called before any peer learns that this node is
+    /// draining.
     func stopTaskStartsForDrain() {
         isDraining = true
         updatePermitValidity()
     }
 
-    /// Requests a permit immediately if the node has none, because a voter may be reachable again.
-    func handleLinkUp() { if !isValid { requestPermit() } }
+    /// Requests a permit immediately if this node has no valid one. Called when a peer connects, because that peer may
+    /// be a voter.
+    func requestPermitIfInvalid() { if !isValid { requestPermit() } }
 
-    /// Revokes the permit and all passes when the process continues under a new generation.
-    func handleRejoin() {
+    /// Revokes the permit, and prevents attempts that were already handed to threads from starting. Called when this
+    /// node rejoins the cluster under a new generation.
+    func revokePermitForRejoin() {
         gate.invalidatePasses()
         permit.revoke()
         updatePermitValidity()
@@ -169,8 +175,8 @@ final class PermitManager: @unchecked Sendable {
 
     // MARK: Views
 
-    /// Computes the fencing delays for a new view. Must be called before the queue installs the view, because the queue
-    /// reads them.
+    /// Computes how long this node must wait before using the ledgers and leases that a new view takes from other
+    /// nodes. Must be called before the queue installs the view, because the queue reads these fencing delays.
     func install(_ view: View) {
         let members = node.components.membership.onLoop { $0.members }
         fencingDelays.install(view, at: node.now) { process in
@@ -178,29 +184,36 @@ final class PermitManager: @unchecked Sendable {
         }
     }
 
-    /// Bases the permit on `view`. Called after the queue and the slot pool have released everything that the view
-    /// takes from this node.
-    func handleViewInstalled(_ view: View) {
+    /// Makes future permit requests refer to `view`. Call this after the queue and the slot pool have released the work
+    /// that the view reassigns to other nodes.
+    func updatePermit(forInstalledView view: View) {
         self.view = view
         permit.install(view, as: node.identity)
         updatePermitValidity()
         if !isValid { requestPermit() }
     }
 
-    /// Returns when the ledger's fencing delay ends, or nil if the ledger is usable now.
-    func fencedUntil(_ ledger: LedgerID) -> Instant? { fencingDelays.fencedUntil(ledger) }
-    func fencedUntil(leaseOf holder: NodeID) -> Instant? { fencingDelays.fencedUntil(leaseOf: holder) }
-    func fencedUntil(leaseOfFormer name: NodeName) -> Instant { fencingDelays.fencedUntil(leaseOfFormer: name) }
-
-    /// Ends the fencing delays for members that gossip has proven to have exited.
-    func handleMembershipChange() {
-        handleStoppedProcesses(node.components.membership.onLoop { $0.members }.filter(\.isExitProven).map(\.id))
+    /// Returns the time until which the ledger must stay unused because its previous primary may still be starting
+    /// tasks. Nil if the ledger is usable now.
+    func fencingDeadline(ofLedger ledger: LedgerID) -> Instant? { fencingDelays.fencingDelayEnd(of: ledger) }
+    func fencingDeadline(forLeaseHeldBy holder: NodeID) -> Instant? {
+        fencingDelays.fencingDelayEnd(forLeasesOf: holder)
+    }
+    func fencingDeadline(forLeaseHeldByFormerMember name: NodeName) -> Instant {
+        fencingDelays.fencingDelayEnd(forLeasesOfFormerMember: name)
     }
 
-    /// Ends the fencing delays for processes that can no longer start tasks because they exited or are draining.
-    func handleStoppedProcesses(_ processes: [NodeID]) {
+    /// Ends the post-failover waits (fencing delays) for members that gossip has proven to have exited.
+    func endFencingDelaysOfExitedMembers() {
+        endFencingDelays(
+            ofStoppedProcesses: node.components.membership.onLoop { $0.members }.filter(\.isExitProven).map(\.id))
+    }
+
+    /// Ends the post-failover waits (fencing delays) for processes that can no longer start tasks, because they exited
+    /// or are draining.
+    func endFencingDelays(ofStoppedProcesses processes: [NodeID]) {
         var hasChanged = false
-        for process in processes where fencingDelays.clearDelays(for: process, at: node.now) { hasChanged = true }
-        if hasChanged { node.components.queue.onLoop { $0.handleFencingDelayChange() } }
+        for process in processes where fencingDelays.clearDelaysIfAny(for: process, at: node.now) { hasChanged = true }
+        if hasChanged { node.components.queue.onLoop { $0.applyShortenedFencingDelays() } }
     }
 }

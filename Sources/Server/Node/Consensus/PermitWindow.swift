@@ -1,10 +1,11 @@
 import ApusPrimitives
 import Synchronization
 
-/// A thread-safe copy of the permit's validity. A thread checks it right before calling a handler, in case the process
-/// was paused (rule R4).
+/// A thread-safe copy of the period during which this node may start tasks. A thread checks it right before calling a
+/// handler, because the permission may have expired while the process was paused (rule R4).
 final class PermitWindow: Sendable {
-    /// Identifies the node generation under which an attempt was handed to a thread.
+    /// A marker that an attempt receives when it is handed to a thread. The marker becomes invalid when the node
+    /// rejoins the cluster under a new generation.
     struct Pass: Equatable, Sendable {
         fileprivate var number: UInt64 = 0
     }
@@ -13,11 +14,11 @@ final class PermitWindow: Sendable {
 
     var pass: Pass { state.withLock { $0.pass } }
 
-    /// Opens the window until `end`, or closes it if `end` is nil.
-    func open(until end: Instant?) { state.withLock { $0.openUntil = end } }
+    /// Allows task starts until `expiry`, or forbids them if `expiry` is nil.
+    func open(until expiry: Instant?) { state.withLock { $0.openUntil = expiry } }
 
-    /// Prevents attempts that were already handed to threads from starting. Called when the process continues under a
-    /// new generation, because its tasks then have other owners.
+    /// Prevents attempts that were already handed to threads from starting. Called when the node rejoins the cluster
+    /// under a new generation, because other nodes then own its tasks.
     func invalidatePasses() { state.withLock { $0.pass.number += 1 } }
 
     /// Returns whether an attempt with this pass may start.

@@ -2,11 +2,12 @@ import ApusPrimitives
 import ApusViews
 import ApusWire
 
-/// The evidence and the latest plan for the successor of one view. `ViewDriver` starts a new state with each view.
+/// The view change requests received during the current view, and the inputs of the latest plan for the next view.
+/// `ViewDriver` replaces this state whenever it installs a view.
 struct PlanningState {
-    /// A random value that distinguishes the views that this process forces.
+    /// A random value that distinguishes a view forced by this process from a view forced by another node.
     let salt: UInt64
-    /// The evidence received about the installed view.
+    /// The view change requests received since the current view was installed.
     private var evidence: [ViewChangeRequest] = []
     /// The inputs of the latest plan, or nil if no plan is in effect.
     private(set) var lastPlan: PlanInputs?
@@ -15,14 +16,15 @@ struct PlanningState {
 
     var evidenceCount: Int { evidence.count }
 
-    /// Adds evidence, and returns false if it is a duplicate or exceeds `Limits.evidence`.
-    mutating func recordEvidence(_ item: ViewChangeRequest) -> Bool {
+    /// Adds a view change request. Returns false if the request is a duplicate or `Limits.evidence` requests are
+    /// already stored.
+    mutating func tryAddViewChangeRequest(_ item: ViewChangeRequest) -> Bool {
         guard !evidence.contains(item), evidence.count < Limits.evidence else { return false }
         evidence.append(item)
         return true
     }
 
-    func copyEvidence(into observed: inout Observations) {
+    func copyViewChangeRequests(into observed: inout Observations) {
         for item in evidence {
             switch item {
             case .promoteLearner(let request): observed.promotions.append(request)
@@ -35,9 +37,12 @@ struct PlanningState {
         }
     }
 
-    /// Returns whether the latest plan is still valid for these inputs, and if so records their version numbers.
+    /// Returns whether the latest plan for the next view is still valid for `inputs`. If so, stores `inputs.basis`, so
+    /// that the next comparison is cheap.
     mutating func tryReusePlan(for inputs: PlanInputs) -> Bool {
-        guard let lastPlan, lastPlan.observed == inputs.observed, lastPlan.basis.hasSameRole(as: inputs.basis) else {
+        guard let lastPlan, lastPlan.observed == inputs.observed,
+            lastPlan.basis.hasSameViewAndNodeState(as: inputs.basis)
+        else {
             return false
         }
         self.lastPlan?.basis = inputs.basis
@@ -47,12 +52,13 @@ struct PlanningState {
     mutating func recordPlan(for inputs: PlanInputs) { lastPlan = inputs }
 
     /// Discards the latest plan, and returns whether there was one.
-    mutating func withdrawPlan() -> Bool { lastPlan.take() != nil }
+    mutating func discardPlanIfPresent() -> Bool { lastPlan.take() != nil }
 }
 
-/// The inputs of the latest plan for the next view. The plan is unchanged as long as its inputs are.
+/// The inputs from which the next view is planned. Equal inputs produce the same plan.
 struct PlanInputs: Equatable {
-    /// Version numbers of the sources of `observed`. While they are unchanged, `observed` does not need to be rebuilt.
+    /// Change counters and flags of the data from which `observed` is built. Comparing them is cheap, and `observed` is
+    /// rebuilt only if they differ.
     struct Basis: Equatable {
         var epoch: Int
         var view: UInt64
@@ -60,7 +66,8 @@ struct PlanInputs: Equatable {
         var isDraining: Bool
         var members: UInt64
         var links: UInt64
-        /// The number of evidence items, which only grows until the next view.
+        /// The number of view change requests received. It serves as a change counter, because it only grows within one
+        /// view.
         var evidence: Int
         var positions: Int
         var overriding: UInt64
@@ -69,7 +76,7 @@ struct PlanInputs: Equatable {
         var treatsAbsentAsGone: Bool
         var successions: SuccessionSupport
 
-        func hasSameRole(as other: Basis) -> Bool {
+        func hasSameViewAndNodeState(as other: Basis) -> Bool {
             (epoch, view, isConfirmed, isDraining)
                 == (other.epoch, other.view, other.isConfirmed, other.isDraining)
         }
@@ -80,6 +87,6 @@ struct PlanInputs: Equatable {
 }
 
 extension Limits {
-    /// The maximum number of evidence items for one view.
+    /// The maximum number of view change requests that a node stores during one view.
     static let evidence = 4096
 }

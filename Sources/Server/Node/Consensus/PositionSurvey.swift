@@ -8,7 +8,7 @@ struct PositionSurvey {
         var replica: StoreHolder
     }
 
-    private var requested: Set<Item> = []  // Bound: one entry per replica of the view's ledgers.
+    private var requested: Set<Item> = []  // Bound: at most one entry per replica of each ledger in the view.
     /// The deadline for the responses, or nil if none is awaited.
     private(set) var due: Instant?
     /// The latest position of each replica that has responded during the installed view.
@@ -16,19 +16,19 @@ struct PositionSurvey {
     /// The number of updates to `positions`.
     private(set) var updateCount = 0
 
-    func hasPosition(of item: Item) -> Bool {
-        positions.contains { $0.ledger == item.ledger && $0.replica == item.replica }
+    func hasPosition(of ledgerReplica: Item) -> Bool {
+        positions.contains { $0.ledger == ledgerReplica.ledger && $0.replica == ledgerReplica.replica }
     }
 
-    mutating func recordPositions(_ new: [ReplicaPosition]) {
+    mutating func recordPositions(_ additions: [ReplicaPosition]) {
         updateCount += 1
-        for position in new {
+        for position in additions {
             positions.removeAll { $0.ledger == position.ledger && $0.replica == position.replica }
             positions.append(position)
         }
     }
 
-    /// Lets every replica be queried again, and keeps the known positions.
+    /// Clears the record of sent requests, so that every replica can be queried again. Keeps the known positions.
     mutating func resetRequests() {
         requested = []
         due = nil
@@ -40,16 +40,16 @@ struct PositionSurvey {
         positions.removeAll()
     }
 
-    /// Returns the items of `wanted` that have not been requested yet, and sets the deadline if there are any. Each
-    /// replica is queried once per view; a late response still counts.
-    mutating func markNewItemsRequested(_ wanted: [Item], until due: Instant) -> [Item] {
-        let new = wanted.filter { !requested.contains($0) }
-        guard !new.isEmpty else { return [] }
-        requested.formUnion(new)
+    /// Marks the replicas that have not been queried yet as queried, and returns them. If there are any, sets the
+    /// deadline for the responses. Each replica is queried once per view, and a late response still counts.
+    mutating func markNewReplicasQueried(_ replicas: [Item], deadline due: Instant) -> [Item] {
+        let additions = replicas.filter { !requested.contains($0) }
+        guard !additions.isEmpty else { return [] }
+        requested.formUnion(additions)
         self.due = due
-        return new
+        return additions
     }
 
     func hasTimedOut(at now: Instant) -> Bool { due.map { now >= $0 } ?? false }
-    mutating func end() { due = nil }
+    mutating func stopAwaitingResponses() { due = nil }
 }

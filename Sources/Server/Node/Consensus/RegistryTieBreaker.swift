@@ -11,7 +11,7 @@ final class RegistryTieBreaker: @unchecked Sendable {
     private var machine: TieBreaker
     private var isRegistryConnected = false
     private var isStopped = false
-    /// The number of the last view for which a lost tiebreak was logged.
+    /// The number of the last view for which this node logged that it lost the tiebreak. Nil if it has logged no loss.
     private var lastLoggedLostClaim: UInt64?
 
     init(_ node: NodeContext, seed: UInt64) {
@@ -21,7 +21,8 @@ final class RegistryTieBreaker: @unchecked Sendable {
 
     var nextDeadline: Instant? { machine.nextDeadline }
 
-    /// The planner's inputs. See `TieBreaker.availableMarker` and `TieBreaker.isMarkerLost`.
+    /// The state of the tiebreaker's marker in Redis, as input for the view planner. See `TieBreaker.availableMarker`
+    /// and `TieBreaker.isMarkerLost`.
     var marker: (available: UInt64?, isLost: Bool) { (machine.availableMarker(at: node.now), machine.isMarkerLost) }
 
     func stop() { isStopped = true }
@@ -44,7 +45,7 @@ final class RegistryTieBreaker: @unchecked Sendable {
     }
 
     /// Polls the registry's connection state, in case an event was missed.
-    func syncRegistryState() {
+    func pollRegistryConnectionState() {
         let isConnected = node.registry.storesResults && node.registry.isConnected
         guard isConnected != isRegistryConnected else { return }
         isRegistryConnected = isConnected
@@ -58,34 +59,35 @@ final class RegistryTieBreaker: @unchecked Sendable {
         for effect in effects {
             switch effect {
             case .query(let query):
-                node.registry.claimView(query.key, by: query.name, ttl: query.ttl) { [self] result in
-                    handleClaimResponse(query, result)
+                node.registry.claimTiebreak(viewNumber: query.key, by: query.name, ttl: query.ttl) { [self] result in
+                    handleClaimResponse(to: query, result: result)
                 }
             case .granted(let number):
                 node.logger.warning(
                     "won the Redis tiebreaker; continuing without the other node", metadata: ["view": "\(number)"])
                 node.views.handle(.claimGranted(number: number))
             case .taken(let number, let name):
-                // The claim is retried repeatedly, so log the loss only once.
+                // Log a lost tiebreak only once per view, because this node keeps retrying its claim.
                 guard lastLoggedLostClaim != number else { break }
                 lastLoggedLostClaim = number
                 node.logger.warning(
                     "the other node won the Redis tiebreaker; this node waits until it can reach that node again",
                     metadata: ["view": "\(number)", "node": "\(name)"])
             case .changed:
-                node.views.replan()
+                node.views.planNextViewIfNeeded()
             }
         }
-        node.views.setTimer()
+        node.views.setAlarmForNextDeadline()
     }
 
-    private func handleClaimResponse(_ query: TieBreaker.Query, _ result: Result<NodeName, RegistryError>) {
+    private func handleClaimResponse(to query: TieBreaker.Query, result: Result<NodeName, RegistryError>) {
         switch result {
         case .success(let name):
             handle(.queryCompleted(query, name))
         case .failure(let error):
             node.ignore(
-                "\(error)", at: .registry, "the tiebreaker is unavailable until Redis responds", raisesWarning: false)
+                "\(error)", at: .registry, effect: "the tiebreaker is unavailable until Redis responds",
+                raisesWarning: false)
             handle(.queryCompleted(query, nil))
         }
     }

@@ -10,13 +10,14 @@ import ApusViews
 /// exits if it keeps receiving gossip about a later start of its name for 30 s. Anyone can forge a datagram, so a
 /// conflict stops a node only if the other process responds.
 extension ViewDriver {
-    /// The member that has this node's name but a different disk.
+    /// The member that has this node's name but a different disk, or nil if no other machine has taken the name.
     var replacement: Member? {
         agreement.record.view?.member(node.name).flatMap { $0.profile.disk == node.profile.disk ? nil : $0 }
     }
 
-    /// Probes the member that has taken this node's name, and stops this node if that member responds. Otherwise, joins
-    /// the cluster. Called once a peer has confirmed that the known view is the newest.
+    /// Probes the member that has taken this node's name, and stops this node if that member responds. If no member has
+    /// taken the name, or that member has exited, this node joins the cluster. Call this once a peer has confirmed that
+    /// this node has the newest view.
     func stopIfReplacedByLiveNode() {
         guard let replacement else { return node.components.membership.onLoop { $0.joinIfDeferred() } }
         guard !isProbingReplacement, !isStopped else { return }
@@ -25,17 +26,20 @@ extension ViewDriver {
             viewRequest, at: replacement.profile.peer, within: Limits.replacementProbeTimeout
         ) { [self] result in
             if case .success(let response) = result, response.peer == replacement.id {
-                // Leave the probing flag set, or each response would trigger another probe until this process exits.
+                // Leave `isProbingReplacement` set, or each response would trigger another probe until this process
+                // exits.
                 return stopAsReplaced(by: replacement.id, at: replacement.profile.peer)
             }
             isProbingReplacement = false
             switch result {
             case _ where self.replacement?.id != replacement.id:
-                // A newer view has arrived, so the replacement may have restarted.
+                // A newer view arrived during the probe, and the node with this name may have restarted, so check
+                // again.
                 stopIfReplacedByLiveNode()
             case .failure(let error)
             where error != .unreachable(.connectionRefused) && absence.isInGracePeriod(at: node.now):
-                // A packet may have been lost. If the replacement is dead, the majority will choose a view without it.
+                // Probe again, because a packet may have been lost. If the other node is dead, a later view will remove
+                // it.
                 _ = node.scheduler.schedule(after: Limits.viewTick) { self.stopIfReplacedByLiveNode() }
             case .success, .failure:
                 // The replacement has exited or another process has its address, so the name is free.
@@ -58,12 +62,13 @@ extension ViewDriver {
         node.logger.critical("this node was replaced", metadata: ["by": "\(replacement)"])
         let location = address.map { " at \($0)" } ?? ""
         node.components.node.requestStop(
-            "\(node.name) was replaced by a newer node\(location) with the same name and a different data directory; "
+            reason:
+                "\(node.name) was replaced by a newer node\(location) with the same name and a different data directory; "
                 + "stop that node first, or start this one with its own --name and data directory")
     }
 }
 
 extension Limits {
-    /// How long the node that holds this node's name has to respond.
+    /// The timeout for probing another node that has taken this node's name.
     static let replacementProbeTimeout = Duration.seconds(5)
 }

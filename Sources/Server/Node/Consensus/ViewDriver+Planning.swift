@@ -15,13 +15,13 @@ extension ViewDriver {
                         id: $0.id, disk: $0.profile.disk, address: $0.profile.peer, isAlive: $0.state.isLiving,
                         hasLocalExitProof: $0.hasLocalExitProof || $0.state == .left)
                 }))
-        updateLinks(members)
-        node.fence.handleMembershipChange()
-        replan()
+        updatePeerConnections(for: members)
+        node.fence.endFencingDelaysOfExitedMembers()
+        planNextViewIfNeeded()
     }
 
     /// Maintains links to all live members, and to members of the view that gossip has not reported yet.
-    func updateLinks(_ members: [MemberRecord]) {
+    func updatePeerConnections(for members: [MemberRecord]) {
         var peers: [Peer] = []
         var stores: [NodeName: StoreID] = [:]
         for record in members where record.state.isLiving && record.id.name != node.name {
@@ -36,16 +36,17 @@ extension ViewDriver {
         node.links.setPeers(
             Dictionary(peers.map { ($0.id.name, $0.id) }, uniquingKeysWith: { first, _ in first }), stores: stores)
         node.transport.setPeers(peers)
-        node.components.slots.onLoop { $0.handlePeersChange() }
+        node.components.slots.onLoop { $0.refreshStealVictims() }
     }
 
-    /// Records evidence about the current view. Evidence is discarded when the view changes.
-    func handleViewChangeRequest(_ new: ViewChangeRequest) {
-        if planning.recordEvidence(new) { replan() }
+    /// Records a request for a view change, and plans the next view if the request is new. Recorded requests are
+    /// discarded when the view changes.
+    func recordViewChangeRequest(_ request: ViewChangeRequest) {
+        if planning.tryAddViewChangeRequest(request) { planNextViewIfNeeded() }
     }
 
     /// Returns everything that this node has observed about the view, as input for the planner.
-    func observations(_ view: View) -> Observations {
+    func plannerObservations(for view: View) -> Observations {
         let members = node.components.membership.onLoop { $0.members }
         var observed = Observations()
         observed.nodes = members.map { record in
@@ -66,7 +67,7 @@ extension ViewDriver {
                 observed.nodes.append(ObservedNode(id: member.id, profile: member.profile, condition: .gone))
             }
         }
-        planning.copyEvidence(into: &observed)
+        planning.copyViewChangeRequests(into: &observed)
         observed.positions = positionSurvey.positions
         observed.tieMarker = tieBreaker.marker.available
         observed.isTieMarkerLost = tieBreaker.marker.isLost
@@ -75,9 +76,9 @@ extension ViewDriver {
         return observed
     }
 
-    /// Whether a member that gossip has never reported counts as gone.
+    /// Whether members that the view lists but gossip has never reported now count as dead.
     private var mayTreatAbsentAsGone: Bool {
-        agreement.coldStartUntil == nil && absence.treatsAbsentAsGone(at: node.now)
+        agreement.coldStartUntil == nil && absence.treatsUnseenMembersAsDead(at: node.now)
     }
 
     /// Returns whether the member's draining flag has changed since the last plan.
@@ -88,30 +89,32 @@ extension ViewDriver {
         return known.isDraining != record.load.isDraining
     }
 
-    /// Runs the planner if its inputs have changed, once the log positions of the failover candidates are known or
-    /// their requests have timed out.
-    func replan() {
+    /// Plans the next view if the planner's inputs have changed. Before a failover, planning waits until the candidate
+    /// replicas have reported their log positions or the requests have timed out.
+    func planNextViewIfNeeded() {
         guard !isStopped, let view = agreement.installed, agreement.isVoter else { return }
-        let basis = planBasis(for: view)
+        let basis = planInputVersions(for: view)
         guard planning.lastPlan?.basis != basis else { return }
-        let observed = observations(view)
+        let observed = plannerObservations(for: view)
         let inputs = PlanInputs(basis: basis, observed: observed)
         if planning.tryReusePlan(for: inputs) { return }
         // A draining node never forces a view. If the other nodes return after it leaves, they should continue from the
         // last shared view.
         let isForced =
             isConfirmed && !basis.isDraining && node.configuration.onPartition == .survive
-            && ViewPlanner.mayForceView(after: view, observed)
+            && ViewPlanner.mayForceView(after: view, given: observed)
         let wanted =
             isForced
-            ? ViewPlanner.replicasToQueryBeforeForcing(view, observed) : ViewPlanner.replicasToQuery(view, observed)
+            ? ViewPlanner.replicasToQueryBeforeForcingView(after: view, given: observed)
+            : ViewPlanner.replicasToQueryBeforeFailover(in: view, given: observed)
         guard
-            ensureLogPositionsKnown(
-                of: wanted, timeout: isConfirmed ? Limits.positionSurveyTimeout : Limits.coldPositionSurveyTimeout)
+            isLogPositionSurveyDone(
+                afterQuerying: wanted,
+                timeout: isConfirmed ? Limits.positionSurveyTimeout : Limits.coldPositionSurveyTimeout)
         else {
-            // Withdraw the earlier plan, which was made with fewer nodes present and could pass over the replica with
-            // the longest log.
-            if planning.withdrawPlan() { handle(.desired(nil)) }
+            // Withdraw the earlier plan while log positions are missing. That plan knew fewer nodes, so it might
+            // promote a replica that does not have the longest log.
+            if planning.discardPlanIfPresent() { handle(.desired(nil)) }
             return
         }
         planning.recordPlan(for: inputs)
@@ -119,13 +122,14 @@ extension ViewDriver {
         handle(
             .desired(
                 isForced
-                    ? ViewPlanner.forcedView(after: view, observed, salt: planning.salt)
+                    ? ViewPlanner.forcedView(after: view, given: observed, randomSalt: planning.salt)
                     : isOverriding
-                        ? ViewPlanner.viewOverridingForcedView(number: agreement.numberToOutbid, after: view, observed)
-                        : ViewPlanner.nextView(after: view, observed)))
+                        ? ViewPlanner.viewOverridingForcedView(
+                            number: agreement.numberToOutbid, after: view, given: observed)
+                        : ViewPlanner.nextView(after: view, given: observed)))
     }
 
-    private func planBasis(for view: View) -> PlanInputs.Basis {
+    private func planInputVersions(for view: View) -> PlanInputs.Basis {
         PlanInputs.Basis(
             epoch: recordWriter.epoch, view: view.number, isConfirmed: agreement.isConfirmed,
             isDraining: node.components.queue.onLoop { $0.isDraining },
@@ -138,37 +142,40 @@ extension ViewDriver {
     }
 
     /// Requests any missing log positions. Returns true once all are known or the requests have timed out.
-    func ensureLogPositionsKnown(of wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration) -> Bool {
+    func isLogPositionSurveyDone(afterQuerying wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration)
+        -> Bool
+    {
         let missing = wanted.map { PositionSurvey.Item(ledger: $0.ledger, replica: $0.replica) }.filter {
             !positionSurvey.hasPosition(of: $0)
         }
         requestLogPositions(
-            positionSurvey.markNewItemsRequested(
-                missing, until: node.now + timeout + node.links.roundTripTimes.longest),
+            positionSurvey.markNewReplicasQueried(
+                missing, deadline: node.now + timeout + node.links.roundTripTimes.longest),
             within: timeout)
         let isKnown = missing.allSatisfy { positionSurvey.hasPosition(of: $0) }
-        if isKnown || positionSurvey.hasTimedOut(at: node.now) { positionSurvey.end() }
-        setTimer()
+        if isKnown || positionSurvey.hasTimedOut(at: node.now) { positionSurvey.stopAwaitingResponses() }
+        setAlarmForNextDeadline()
         return positionSurvey.due == nil
     }
 
-    private func requestLogPositions(_ items: [PositionSurvey.Item], within timeout: Duration) {
-        for name in Set(items.map(\.replica.name)).sorted() {
-            let ledgers = items.filter { $0.replica.name == name }.map(\.ledger)
+    private func requestLogPositions(_ ledgerReplicas: [PositionSurvey.Item], within timeout: Duration) {
+        for name in Set(ledgerReplicas.map(\.replica.name)).sorted() {
+            let ledgers = ledgerReplicas.filter { $0.replica.name == name }.map(\.ledger)
             if name == node.name {
                 positionSurvey.recordPositions(node.replicas.logPositions(of: ledgers))
             } else if let id = node.links.peers[name] {
                 node.rpc.call(.replicaPositions, ledgers, at: id, within: timeout) { [self] result in
                     guard
-                        let positions = node.valueOrLog(
+                        let positions = node.valueOrLogError(
                             result, at: .request,
-                            "planning the next cluster configuration without knowing how up to date one node's replicas are"
+                            effect:
+                                "planning the next cluster configuration without knowing how up to date one node's replicas are"
                         )
                     else {
                         return
                     }
                     positionSurvey.recordPositions(positions)
-                    replan()
+                    planNextViewIfNeeded()
                     continueForcedRecovery()
                 }
             }
@@ -185,6 +192,7 @@ extension MemberRecord {
 extension Limits {
     /// How long a failover waits for the log positions of the replicas.
     static let positionSurveyTimeout = Duration.milliseconds(100)
-    /// The timeout for log positions when nodes have just started and their disks are busy.
+    /// How long a failover waits for the log positions of the replicas while nodes are starting and their disks are
+    /// busy.
     static let coldPositionSurveyTimeout = Duration.seconds(2)
 }

@@ -9,7 +9,7 @@ extension ViewDriver {
         case noView
         /// Enough voters are alive for the cluster to choose views itself.
         case notNeeded(living: Int, needed: Int)
-        /// A majority is alive, and every ledger has a replica.
+        /// No recovery is needed, because a majority of the voters is alive and every ledger has a replica.
         case nothingLost
         /// A member has a newer view, which this node is fetching.
         case behind(number: UInt64, at: NodeName)
@@ -43,7 +43,7 @@ extension ViewDriver {
     struct ForcedRecovery {
         /// The number of the view to replace.
         var view: UInt64
-        /// Whether to give up lost ledgers even though a majority is alive.
+        /// Whether to abandon the ledgers that have no replica left, even though a majority of the voters is alive.
         var isGivingUp: Bool
         /// The number of the forced view, or nil while waiting for the replicas' log positions.
         var number: UInt64?
@@ -51,21 +51,27 @@ extension ViewDriver {
         var completion: @Sendable (Result<View, ForceRejection>) -> Void
     }
 
-    /// Returns what is missing and what a recovery would give up, or nil if this node has not joined a cluster.
-    func recoveryReport() -> ApusViews.RecoveryReport? { view.map { ApusViews.RecoveryReport($0, observations($0)) } }
+    /// Returns a report of the missing voters and of the ledgers that a forced recovery would abandon. Nil if this node
+    /// has not joined a cluster.
+    func recoveryReport() -> ApusViews.RecoveryReport? {
+        view.map { ApusViews.RecoveryReport($0, plannerObservations(for: $0)) }
+    }
 
     /// Forces a view without the nodes that the recovery report lists as missing. `completion` is called once on the
-    /// event loop. On success it receives the view, which is installed here and is being sent to the peers.
+    /// event loop. On success it receives the new view, which this node has installed and is sending to its peers.
     ///
-    /// - Parameter givingUp: Whether to proceed if only replicas are missing. Ledgers without a replica are given up,
-    ///   and any tasks that other nodes still hold from them are adopted (`Replicas+Orphans`).
-    func forceView(abandoningLedgers: Bool, _ completion: @escaping @Sendable (Result<View, ForceRejection>) -> Void) {
+    /// - Parameter abandoningLedgers: Whether to proceed even if a majority of the voters is alive. Ledgers without a
+    ///   replica are then abandoned, and any of their tasks that other nodes still hold are recovered
+    ///   (`Replicas+Orphans`).
+    func forceView(abandoningLedgers: Bool, completion: @escaping @Sendable (Result<View, ForceRejection>) -> Void) {
         guard let view else { return completion(.failure(.noView)) }
         guard forcedRecovery == nil else { return completion(.failure(.inProgress)) }
-        if let rejection = reasonNotToForce(after: view, abandoningLedgers) { return completion(.failure(rejection)) }
+        if let rejection = reasonToRejectForcedRecovery(after: view, abandoningLedgers: abandoningLedgers) {
+            return completion(.failure(rejection))
+        }
         probeDeadMembers(of: view) { [self] responder in
             if let responder { return completion(.failure(.deadMemberResponded(responder))) }
-            startForcedRecovery(after: view, abandoningLedgers, completion)
+            startForcedRecovery(after: view, abandoningLedgers: abandoningLedgers, completion: completion)
         }
     }
 
@@ -79,7 +85,7 @@ extension ViewDriver {
         for member in dead {
             node.transport.request(viewRequest, at: member.profile.peer, within: Limits.deadMemberProbeTimeout) {
                 result in
-                // Dropped: a member that does not respond counts as gone.
+                // Dropped: the probe's error. Any failure means that the member counts as dead.
                 collector.recordProbeResult(
                     respondingMember: (try? result.get())?.peer.name == member.id.name ? member : nil)
             }
@@ -87,13 +93,14 @@ extension ViewDriver {
     }
 
     private func startForcedRecovery(
-        after view: View, _ givingUp: Bool, _ completion: @escaping @Sendable (Result<View, ForceRejection>) -> Void
+        after view: View, abandoningLedgers: Bool,
+        completion: @escaping @Sendable (Result<View, ForceRejection>) -> Void
     ) {
         guard forcedRecovery == nil else { return completion(.failure(.inProgress)) }
         node.logger.warning("an operator started a forced recovery", metadata: ["after": "\(view.number)"])
         let deadline = node.now + Limits.forcedRecoveryTimeout
         forcedRecovery = ForcedRecovery(
-            view: view.number, isGivingUp: givingUp, deadline: deadline, completion: completion)
+            view: view.number, isGivingUp: abandoningLedgers, deadline: deadline, completion: completion)
         positionSurvey.resetRequests()
         _ = node.scheduler.schedule(after: Limits.forcedRecoveryTimeout) { [self] in
             guard forcedRecovery?.deadline == deadline else { return }
@@ -102,12 +109,12 @@ extension ViewDriver {
         continueForcedRecovery()
     }
 
-    private func reasonNotToForce(after view: View, _ isGivingUp: Bool) -> ForceRejection? {
+    private func reasonToRejectForcedRecovery(after view: View, abandoningLedgers isGivingUp: Bool) -> ForceRejection? {
         let members = node.components.membership.onLoop { $0.members }
         if let ahead = members.first(where: { $0.state.isLiving && $0.viewNumber > view.number }) {
             return .behind(number: ahead.viewNumber, at: ahead.id.name)
         }
-        let report = ApusViews.RecoveryReport(view, observations(view))
+        let report = ApusViews.RecoveryReport(view, plannerObservations(for: view))
         if report.isNeeded { return nil }
         guard isGivingUp else { return .notNeeded(living: report.livingVoters, needed: report.majority) }
         return report.lostLedgers.isEmpty ? .nothingLost : nil
@@ -119,13 +126,16 @@ extension ViewDriver {
         guard view.number == forcedRecovery.view else {
             return finishForcedRecovery(.failure(.failed("the cluster changed during the recovery; check its status")))
         }
-        if let rejection = reasonNotToForce(after: view, forcedRecovery.isGivingUp) {
+        if let rejection = reasonToRejectForcedRecovery(after: view, abandoningLedgers: forcedRecovery.isGivingUp) {
             return finishForcedRecovery(.failure(rejection))
         }
-        let observed = observations(view)
-        let wanted = ViewPlanner.replicasToQueryBeforeForcing(view, observed)
-        guard ensureLogPositionsKnown(of: wanted, timeout: Limits.coldPositionSurveyTimeout) else { return }
-        guard let forced = ViewPlanner.recoveryView(after: view, observations(view), salt: planning.salt) else {
+        let observed = plannerObservations(for: view)
+        let wanted = ViewPlanner.replicasToQueryBeforeForcingView(after: view, given: observed)
+        guard isLogPositionSurveyDone(afterQuerying: wanted, timeout: Limits.coldPositionSurveyTimeout) else { return }
+        guard
+            let forced = ViewPlanner.recoveryView(
+                after: view, given: plannerObservations(for: view), randomSalt: planning.salt)
+        else {
             return finishForcedRecovery(.failure(.failed("no live node is available to recover the cluster")))
         }
         self.forcedRecovery?.number = forced.number
@@ -172,8 +182,8 @@ private final class ProbeCollector: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How long dead members have to respond before a view is forced without them.
+    /// The timeout for probing the members that are presumed dead, before a view without them is forced.
     static let deadMemberProbeTimeout = Duration.seconds(3)
-    /// How long an operator waits for a forced view.
+    /// The timeout for a forced recovery that an operator started.
     static let forcedRecoveryTimeout = Duration.seconds(10)
 }

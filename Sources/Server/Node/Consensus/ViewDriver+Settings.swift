@@ -11,9 +11,9 @@ struct PendingChange {
     var completion: @Sendable (SettingsOutcome) -> Void
 }
 
-/// Changes the cluster settings. The node that receives a change sends it to the voters as evidence, and repeats it
-/// until it installs a view that records the change. `NodeSettingsService.changeSettings` then waits for the other
-/// nodes to install that view.
+/// Changes the cluster settings. The node that receives a change sends it to the voters repeatedly, until that node
+/// installs a view that records the change. `NodeSettingsService.changeSettings` then waits for the other nodes to
+/// install that view.
 extension ViewDriver {
     /// Proposes a settings change. `completion` is called once, on the event loop.
     func changeSettings(_ operation: SettingsOperation, _ completion: @escaping @Sendable (SettingsOutcome) -> Void) {
@@ -22,8 +22,9 @@ extension ViewDriver {
                 .unavailable("\(node.name) cannot change settings until it is part of a cluster with quorum"))
         }
         do throws(SettingsRejection) {
-            // Even a no-op needs a new view, because that view invalidates any earlier change whose outcome is unknown.
-            _ = try view.settings.applying(operation, in: view.number &+ 1)
+            // Only validate the change here. Even a change without effect is proposed, because the resulting view
+            // invalidates any earlier change whose outcome is unknown.
+            _ = try view.settings.applying(operation, forViewNumber: view.number &+ 1)
         } catch {
             return completion(.rejected(error))
         }
@@ -34,12 +35,12 @@ extension ViewDriver {
         let deadline = node.now + Limits.settingsChangeTimeout
         pendingChanges[id] = PendingChange(
             operation: operation, view: view.number, deadline: deadline, completion: completion)
-        proposeChange(id)
+        proposeSettingsChange(withID: id)
     }
 
-    /// Sends the change to the voters repeatedly until its deadline. A message may be lost, and a voter that is behind
-    /// discards the change when it installs this node's view.
-    private func proposeChange(_ id: UInt64) {
+    /// Sends a pending settings change to the voters repeatedly until its deadline. One message is not enough: it may
+    /// be lost, and a voter with an older view discards the change when it catches up.
+    private func proposeSettingsChange(withID id: UInt64) {
         guard let change = pendingChanges[id], let view else { return }
         guard node.now < change.deadline else {
             pendingChanges[id] = nil
@@ -48,19 +49,22 @@ extension ViewDriver {
                     canDecide
                         ? "the cluster did not confirm the change in time" : "the cluster has no quorum"))
         }
-        node.rpc.notifyVoters(of: view, .change(SettingsChange(id: id, view: change.view, operation: change.operation)))
-        _ = node.scheduler.schedule(after: Limits.changeInterval) { [self] in proposeChange(id) }
+        node.rpc.notifyVoters(
+            of: view, about: .change(SettingsChange(id: id, view: change.view, operation: change.operation)))
+        _ = node.scheduler.schedule(after: Limits.changeInterval) { [self] in proposeSettingsChange(withID: id) }
     }
 
-    /// Completes the pending changes that the new view records, and proposes the others again against that view.
-    func resolvePendingChanges(with view: View) {
+    /// Completes the pending settings changes that `view` records as applied or rejected. Proposes the remaining
+    /// changes again, based on `view`.
+    func resolvePendingSettingsChanges(with view: View) {
         for id in pendingChanges.keys.sorted() {
             guard var change = pendingChanges[id] else { continue }
             if let applied = view.settings.applied.first(where: { $0.id == id }) {
                 pendingChanges[id] = nil
                 change.completion(applied.rejection.map { .rejected($0) } ?? .applied(view.settings))
             } else if view.number > change.view &+ 1, view.settings.applied.count == Limits.appliedChanges {
-                // A view that this node missed may have applied the change, and its record may have been evicted since.
+                // The outcome is unknown. A view that this node missed may have applied the change, and the list of
+                // applied changes is full, so the entry may have been evicted.
                 pendingChanges[id] = nil
                 change.completion(
                     .unconfirmed(
@@ -70,12 +74,12 @@ extension ViewDriver {
                 change.view = view.number
                 pendingChanges[id] = change
                 node.rpc.notifyVoters(
-                    of: view, .change(SettingsChange(id: id, view: view.number, operation: change.operation)))
+                    of: view, about: .change(SettingsChange(id: id, view: view.number, operation: change.operation)))
             }
         }
     }
 
-    func failPendingChanges() {
+    func failPendingSettingsChanges() {
         for id in pendingChanges.keys.sorted() {
             pendingChanges.removeValue(forKey: id)?.completion(.unconfirmed("\(node.name) is shutting down"))
         }

@@ -32,22 +32,22 @@ final class ViewDriver: @unchecked Sendable {
     var absence: AbsencePolicy
     let propagation: ViewPropagation
 
-    /// The view that this process last installed in the other components.
+    /// The view that this process last installed in the other components, or nil if it has installed none.
     var lastInstalled: View?
     var isRejoining = false
-    /// Whether a probe of the node that holds this node's name is in flight.
+    /// Whether this node is waiting for a probe response from another node that has taken its name.
     var isProbingReplacement = false
     var forcedRecovery: ForcedRecovery?
     /// The settings changes that this node has proposed, by change ID.
-    var pendingChanges: [UInt64: PendingChange] = [:]  // Bound: `Limits.pendingChanges`.
+    var pendingChanges: [UInt64: PendingChange] = [:]  // Bound: at most `Limits.pendingChanges` entries.
     /// The last generation stored in the data directory before this start, and the generation of this start. Nil if the
     /// directory was new.
     let starts: (former: Generation, present: Generation)?
 
-    init(_ node: NodeContext, record: VoterRecord, former: Generation?, seed: UInt64) {
+    init(_ node: NodeContext, record: VoterRecord, previousGeneration: Generation?, seed: UInt64) {
         self.node = node
         alarm = Alarm(on: node.scheduler)
-        starts = former.map { ($0, record.generation) }
+        starts = previousGeneration.map { ($0, record.generation) }
         random = SeededGenerator(seed: seed)
         recordWriter = VoterRecordWriter(node)
         absence = AbsencePolicy(startedAt: node.now)
@@ -60,13 +60,13 @@ final class ViewDriver: @unchecked Sendable {
         node.view = view
     }
 
-    /// Returns the agreement settings. A node never installs a view of a cluster that has not listed it, because that
-    /// would bind it to a cluster that may no longer exist.
+    /// Returns the settings for `ViewAgreement`. `joinsFirstView` is false, so a node installs no view of a cluster
+    /// until a view lists the node. Otherwise, the node could bind itself to a cluster that no longer exists.
     static func agreementSettings(for configuration: NodeConfiguration) -> ViewAgreement.Settings {
         ViewAgreement.Settings(joinsFirstView: false, allowsLocalProof: configuration.onPartition == .survive)
     }
 
-    /// The installed view.
+    /// The installed view, or nil if this node has not joined a cluster.
     var view: View? { agreement.installed }
     /// Returns whether the view has a member with this name. The generation is ignored, because a restarted process is
     /// listed only by the next view.
@@ -93,8 +93,9 @@ final class ViewDriver: @unchecked Sendable {
         }
     }
 
-    /// Whether a leaving node must keep waiting. True while it is the primary or a backup replica of a ledger that
-    /// another node could take over, or while a majority of the voters has not installed the view.
+    /// Whether the cluster still needs this node, so that a graceful leave must wait. True while the node holds a
+    /// ledger replica that another node could take over, or while a majority of the voters has not installed the
+    /// current view.
     var isNeeded: Bool {
         guard let view else { return false }
         let members = node.components.membership.onLoop { $0.members }
@@ -102,8 +103,9 @@ final class ViewDriver: @unchecked Sendable {
             record.state == .alive && !record.load.isDraining && view.member(record.id) != nil
                 && record.id.name != node.name
         }
-        // Empty ledgers count too, because a ledger whose only replica leaves is unavailable forever. A voter that has
-        // not yet learned of the drain assigns this node a new ledger as soon as the old one is handed over.
+        // Wait for empty ledgers as well, because a ledger whose only replica leaves is unavailable forever. An empty
+        // ledger can appear during a drain: a voter that has not yet learned of the drain assigns one as soon as the
+        // old ledger is handed over.
         let isPrimary = view.ledgers.contains {
             $0.primary == StoreHolder(name: node.name, store: node.profile.store)
         }
@@ -125,11 +127,11 @@ final class ViewDriver: @unchecked Sendable {
             tieBreaker.handle(.installed(view, isVoter: agreement.isVoter))
             // Register the cluster even before the view is confirmed, so that a node with an empty data directory does
             // not bootstrap a second cluster.
-            node.components.registry.onLoop { $0.handleClusterJoined(view.cluster) }
+            node.components.registry.onLoop { $0.registerAsMember(of: view.cluster) }
             if replacement != nil { stopIfReplacedByLiveNode() }
         }
         handleMembershipChange()
-        tick()
+        runDueTimersAndChecks()
     }
 
     func stop() {
@@ -138,38 +140,38 @@ final class ViewDriver: @unchecked Sendable {
         recordWriter.stop()
         alarm.cancel()
         finishForcedRecovery(.failure(.stopped))
-        failPendingChanges()
+        failPendingSettingsChanges()
     }
 
-    private func tick() {
+    private func runDueTimersAndChecks() {
         guard !isStopped else { return }
         handle(.tick)
         tieBreaker.handle(.tick)
         let isCheckDue = node.now >= nextCheck
         if isCheckDue {
             nextCheck = node.now + Limits.viewTick
-            tieBreaker.syncRegistryState()
+            tieBreaker.pollRegistryConnectionState()
             fetchMissedView()
-            node.maintainClusterKeys()
+            node.retireOldKeysAndRenewLinks()
         }
         if positionSurvey.hasTimedOut(at: node.now) {
-            positionSurvey.end()
-            replan()
+            positionSurvey.stopAwaitingResponses()
+            planNextViewIfNeeded()
             continueForcedRecovery()
         } else if isCheckDue {
-            replan()
+            planNextViewIfNeeded()
         }
-        setTimer()
+        setAlarmForNextDeadline()
     }
 
-    /// Sets the alarm for the earliest deadline. Call this after any change that may have moved a deadline forward.
-    func setTimer() {
+    /// Sets the alarm for the earliest deadline. Call this after any change that may have made a deadline earlier.
+    func setAlarmForNextDeadline() {
         guard !isStopped else { return }
         var due = nextCheck
         for deadline in [agreement.nextDeadline, tieBreaker.nextDeadline, positionSurvey.due] {
             if let deadline { due = min(due, deadline) }
         }
-        alarm.set(for: due, after: due - node.now) { [self] in tick() }
+        alarm.set(for: due, after: due - node.now) { [self] in runDueTimersAndChecks() }
     }
 
     /// Fetches the newest view that gossip advertises, in case its announcement was lost.
@@ -178,7 +180,7 @@ final class ViewDriver: @unchecked Sendable {
         guard let best = members.filter({ $0.state.isLiving }).max(by: { $0.viewNumber < $1.viewNumber }) else {
             return
         }
-        fetchView(best.viewNumber, from: best.id.name, address: best.profile.peer)
+        fetchViewIfNewer(number: best.viewNumber, from: best.id.name, address: best.profile.peer)
     }
 
     // MARK: Agreement state machine
@@ -189,13 +191,13 @@ final class ViewDriver: @unchecked Sendable {
         agreement.handle(event, at: node.now, into: &effects)
         if !effects.isEmpty { node.view = view }
         for effect in effects { perform(effect) }
-        setTimer()
+        setAlarmForNextDeadline()
     }
 
     private func perform(_ effect: ViewAgreement.Effect) {
         switch effect {
         case .persist(let record, let ticket):
-            recordWriter.write(record, ticket) { [self] in handle(.persisted(ticket: ticket)) }
+            recordWriter.write(record, ticket: ticket) { [self] in handle(.persisted(ticket: ticket)) }
         case .send(let message, let name, let address):
             send(message, to: name, at: address)
         case .install(let view):
@@ -208,12 +210,12 @@ final class ViewDriver: @unchecked Sendable {
                     metadata: ["atMost": "\(coldUntil - node.now)"])
             }
             node.components.queue.onLoop { $0.handleReadinessChange() }
-            replan()
+            planNextViewIfNeeded()
         case .coldStartEnded:
             absence.recordColdStart()
-            replan()
+            planNextViewIfNeeded()
         case .claim(let number, let mark):
-            tieBreaker.syncRegistryState()
+            tieBreaker.pollRegistryConnectionState()
             tieBreaker.handle(.claim(number: number, marker: mark))
         case .rejected(let rejection, let name):
             node.logger.warning(
@@ -224,7 +226,8 @@ final class ViewDriver: @unchecked Sendable {
     private func send(_ message: ViewMessage, to name: NodeName, at address: Address) {
         node.logger.debug(
             "view message", metadata: ["to": "\(name)", "about": "\(message.number)", "what": "\(message.body.brief)"])
-        // The recipient may have lost its name to another process.
+        // Use the existing link only if the name still belongs to this address, because another process may have taken
+        // the name.
         let isAtAddress = node.components.membership.onLoop { $0.members }.contains {
             $0.id.name == name && $0.profile.peer == address
         }
@@ -246,12 +249,12 @@ final class ViewDriver: @unchecked Sendable {
 
     /// Handles the view number in a member's gossip: fetches a newer view, and replans if the member's draining flag
     /// changed.
-    func handleViewNumber(_ number: UInt64, from name: NodeName, address: Address) {
-        fetchView(number, from: name, address: address)
-        if hasDrainStateChanged(of: name) { replan() }
+    func handleAdvertisedViewNumber(_ number: UInt64, from name: NodeName, address: Address) {
+        fetchViewIfNewer(number: number, from: name, address: address)
+        if hasDrainStateChanged(of: name) { planNextViewIfNeeded() }
     }
 
-    private func fetchView(_ number: UInt64, from name: NodeName, address: Address) {
+    private func fetchViewIfNewer(number: UInt64, from name: NodeName, address: Address) {
         guard number > view?.number ?? 0 else { return }
         handle(.viewNumberSeen(viewNumber: number, from: name, address: address))
     }

@@ -16,8 +16,9 @@ final class ViewPropagation: @unchecked Sendable {
     private let node: NodeContext
     private var waiters: [Waiter] = []
     /// Recently removed members, with the time at which this node saw the removal.
-    private var former: [NodeName: Instant] = [:]  // Bound: the members removed in the last few seconds.
-    /// The last time at which this process may have missed views, and with them members that joined and left.
+    private var former: [NodeName: Instant] = [:]  // Bound: at most one entry per member removed in the last few seconds.
+    /// The last time at which this process started or skipped a view number. A skipped view may have listed members
+    /// that this process never saw.
     private var lastViewGapAt: Instant
 
     init(_ node: NodeContext) {
@@ -25,33 +26,34 @@ final class ViewPropagation: @unchecked Sendable {
         lastViewGapAt = node.now
     }
 
-    /// Calls `completion` once a view with at least this number is installed. A waiter that is not satisfied soon is
-    /// dropped without a call, so the caller must retry.
-    func whenInstalled(_ number: UInt64, _ completion: @escaping @Sendable () -> Void) {
+    /// Calls `completion` once a view with at least this number is installed. If the view does not arrive soon,
+    /// `completion` may never be called, so the caller must retry.
+    func whenViewInstalled(number: UInt64, _ completion: @escaping @Sendable () -> Void) {
         if let view = node.views.view, view.number >= number { return completion() }
         guard waiters.count < Limits.awaitedViews else { return }
         waiters.append(
             Waiter(number: number, deadline: node.now + Limits.changeInterval, completion: completion))
     }
 
-    func notifyWaiters(_ view: View) {
+    func notifyWaiters(ofInstalledView view: View) {
         let due = waiters.filter { $0.number <= view.number }
         waiters.removeAll { $0.number <= view.number || $0.deadline < node.now }
         for waiter in due { waiter.completion() }
     }
 
-    /// Records the members that the view removed, because they may act on an earlier view until their permits expire.
-    func recordDepartures(in view: View, after previous: View?) {
+    /// Records the members that `view` removed. Such members may keep acting on an earlier view until their permits to
+    /// start tasks expire.
+    func recordDepartures(in view: View, after previousView: View?) {
         let now = node.now
-        if previous.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
+        if previousView.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
         former = former.filter { now - $0.value < Limits.fencingDelay && view.member($0.key) == nil }
-        for member in previous?.members ?? [] where view.member(member.id.name) == nil {
+        for member in previousView?.members ?? [] where view.member(member.id.name) == nil {
             former[member.id.name] = now
         }
     }
 
-    /// Returns whether `informed` includes every node that may still act on an earlier view, and whether it includes a
-    /// majority of the voters.
+    /// Returns whether `informed`, the nodes known to have installed `view`, includes every node that could still act
+    /// on an earlier view, and whether it includes a majority of the voters.
     func propagationProgress(of view: View, informedNodes informed: Set<NodeName>) -> (
         isEverybodyInformed: Bool, isMajorityInformed: Bool
     ) {

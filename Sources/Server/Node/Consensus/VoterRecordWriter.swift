@@ -8,9 +8,10 @@ import Glibc
 /// `@unchecked`: accessed only on the event loop.
 final class VoterRecordWriter: @unchecked Sendable {
     private let node: NodeContext
-    /// The number of times that the agreement was replaced. Completions for an earlier instance are ignored.
+    /// The number of times that the `ViewAgreement` instance was replaced. Writes that started in an earlier epoch do
+    /// not call their completion.
     private(set) var epoch = 0
-    /// The ticket of the latest voter record that was written or is being written.
+    /// The identifier that `ViewAgreement` assigned to the latest write, whether finished or in progress.
     private var newestTicket: UInt64 = 0
     /// Whether the latest voter record could not be written because the disk is full.
     private var isDiskFull = false
@@ -20,46 +21,51 @@ final class VoterRecordWriter: @unchecked Sendable {
 
     func stop() { isStopped = true }
 
-    /// Discards the completions and retries of all earlier writes. Call this when the agreement is replaced.
+    /// Discards the completions and retries of all earlier writes. Call this when the `ViewAgreement` instance is
+    /// replaced.
     func abandonEarlierWrites() { epoch += 1 }
 
-    /// Writes the record, and calls `done` once it is durable.
-    func write(_ record: VoterRecord, _ ticket: UInt64, done: @escaping @Sendable () -> Void) {
+    /// Writes the voter record to disk, and calls `onDurable` once it is durable.
+    func write(_ record: VoterRecord, ticket: UInt64, onDurable: @escaping @Sendable () -> Void) {
         newestTicket = ticket
-        node.platform.volume.replace(StoredNode.viewFile, with: record.fileBytes()) { [self, epoch] result in
-            if self.epoch == epoch { handleWriteResult(record, ticket, result, done) }
+        node.platform.volume.replace(StoredNode.viewFile, with: record.encodedFileContents()) { [self, epoch] result in
+            if self.epoch == epoch {
+                finishOrRetryWrite(of: record, ticket: ticket, result: result, onDurable: onDurable)
+            }
         }
     }
 
-    private func handleWriteResult(
-        _ record: VoterRecord, _ ticket: UInt64, _ result: Result<Void, SystemError>,
-        _ done: @escaping @Sendable () -> Void
+    private func finishOrRetryWrite(
+        of record: VoterRecord, ticket: UInt64, result: Result<Void, SystemError>,
+        onDurable: @escaping @Sendable () -> Void
     ) {
         switch result {
         case .success:
             isDiskFull = false
-            done()
+            onDurable()
         case .failure(let error) where error.code == ENOSPC || error.code == EDQUOT:
-            // The record exceeds the reserved space. The node keeps its current view and retries until space is
-            // available.
+            // The disk is full, and the record does not fit in the space reserved for it. Keep the current view, and
+            // retry until space is available.
             if !isDiskFull {
                 node.logger.error(
                     "cannot save the new cluster configuration: the disk is full", metadata: ["error": "\(error)"])
             }
             isDiskFull = true
             _ = node.scheduler.schedule(after: Limits.viewWriteRetryDelay) { [self, epoch] in
-                // A later record supersedes this one.
-                if self.epoch == epoch, !isStopped, newestTicket == ticket { write(record, ticket, done: done) }
+                // Skip the retry if a later record has superseded this one.
+                if self.epoch == epoch, !isStopped, newestTicket == ticket {
+                    write(record, ticket: ticket, onDurable: onDurable)
+                }
             }
         case .failure(let error):
             // Without a durable record, the node can neither vote nor install views, so it must stop.
             node.logger.critical("cannot write the cluster configuration to disk", metadata: ["error": "\(error)"])
-            node.components.node.requestStop("\(error)")
+            node.components.node.requestStop(reason: "\(error)")
         }
     }
 }
 
 extension Limits {
-    /// The delay before a voter record is written again when the disk is full.
+    /// The delay before retrying a voter record write that failed because the disk is full.
     static let viewWriteRetryDelay = Duration.seconds(1)
 }

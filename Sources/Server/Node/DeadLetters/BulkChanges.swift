@@ -40,10 +40,10 @@ final class BulkDeadLetterChange: @unchecked Sendable {
         let before = progress.done
         queue.setPurging(request.isPurge)
         queue.owner.retryOrPurgeDeadLetters(
-            &progress, isPurge: request.isPurge, at: node.now, timestamp: node.timestamp,
-            request: {
+            progress: &progress, isPurge: request.isPurge, at: node.now, timestamp: node.timestamp,
+            makeRequestID: {
                 let number = queue.commits.nextRequestNumber()
-                tally.awaitCommit(of: number, on: queue)
+                tally.trackCommit(ofRequestNumber: number, on: queue)
                 return number
             },
             where: { record in
@@ -53,13 +53,13 @@ final class BulkDeadLetterChange: @unchecked Sendable {
             })
         queue.setPurging(false)
         if let retry = request.filter.retry {
-            node.meters.onLoop.retries.trackTasks(progress.restarted, inRetry: retry)
+            node.meters.onLoop.retries.trackTasks(progress.restarted, inBulkRetry: retry)
         }
         if progress.done > before { queue.scheduleTurn() }
         guard progress.isComplete else {
             return node.scheduler.execute { [self] in queue.onLoop { runStep(on: $0) } }
         }
-        let covered = queue.ledgersOwned(since: tally.terms)
+        let covered = queue.ledgersStillOwned(inTerms: tally.terms)
         tally.whenAllCommitsFinish { [progress, reply] isCommitted in
             var result = DeadLetterChangeReply(
                 changed: UInt64(progress.done), remaining: UInt64(progress.deferred), isCommitted: isCommitted,
@@ -107,14 +107,14 @@ final class BulkCancellation {
     ) {
         let tally = CommitTally(startedAt: queue.node.timestamp, terms: queue.owner.terms)
         let cancellation = BulkCancellation(request, tally, at: queue.node.now, reply)
-        queue.node.steps.run { cancellation.runStep(on: queue) }
+        queue.node.steps.runUntilTrue { cancellation.runStep(on: queue) }
     }
 
-    /// Runs one step, and returns whether it was the last.
+    /// Searches for or cancels one batch of tasks. Returns true if the operation has finished.
     private func runStep(on queue: isolated OwnedQueue) -> Bool {
-        if found.isEmpty { findTasks(on: queue) } else { cancelFoundTasks(on: queue) }
+        if found.isEmpty { searchForMatchingTasks(on: queue) } else { cancelFoundTasks(on: queue) }
         guard found.isEmpty else { return false }
-        // Stop early if the journal is congested or the request has run for long. The caller resumes from the returned
+        // Stop early if the journal is congested or the time limit has passed. The caller resumes from the returned
         // position.
         let shouldYield = queue.node.now - startedAt > Limits.bulkCancelTimeLimit || queue.node.ledgerWriter.isCongested
         if !isSearchOver, queue.isStopped || !isDryRun && shouldYield {
@@ -123,7 +123,7 @@ final class BulkCancellation {
         }
         guard isSearchOver else { return false }
         result.stoppedAt = search.stoppedAt
-        result.covered = queue.ledgersOwned(since: tally.terms)
+        result.covered = queue.ledgersStillOwned(inTerms: tally.terms)
         tally.whenAllCommitsFinish { [result, reply] isCommitted in
             var result = result
             result.isCommitted = isCommitted
@@ -132,13 +132,13 @@ final class BulkCancellation {
         return true
     }
 
-    private func findTasks(on queue: isolated OwnedQueue) {
+    private func searchForMatchingTasks(on queue: isolated OwnedQueue) {
         isSearchOver = queue.owner.inspector.advanceTaskSearch(&search) { record in
             guard filter.matches(record, at: tally.startedAt, on: queue), queue.owner.isBulkCancellable(record) else {
                 return nil
             }
             if isDryRun {
-                result.recordDecision(record.lease == nil ? .cancelled : .requested)
+                result.countCancelDecision(record.lease == nil ? .cancelled : .requested)
             } else {
                 found.append(record.id)
             }
@@ -150,9 +150,11 @@ final class BulkCancellation {
         for id in found.prefix(Limits.cancelledPerStep) {
             let number = queue.commits.nextRequestNumber()
             let decision = queue.owner.cancel(
-                id, request: number, timestamp: queue.node.timestamp, into: &queue.effects)
-            if decision == .cancelled || decision == .requested { tally.awaitCommit(of: number, on: queue) }
-            result.recordDecision(decision)
+                id, requestID: number, timestamp: queue.node.timestamp, into: &queue.effects)
+            if decision == .cancelled || decision == .requested {
+                tally.trackCommit(ofRequestNumber: number, on: queue)
+            }
+            result.countCancelDecision(decision)
         }
         found = found.dropFirst(Limits.cancelledPerStep)
         queue.scheduleTurn()
@@ -172,24 +174,24 @@ private final class CommitTally: @unchecked Sendable {
         self.terms = terms
     }
 
-    func awaitCommit(of request: UInt64, on queue: isolated OwnedQueue) {
+    func trackCommit(ofRequestNumber request: UInt64, on queue: isolated OwnedQueue) {
         pendingCommits += 1
-        queue.whenCommitted(request) { self.recordCommit($0) }
+        queue.whenCommitted(requestNumber: request) { self.recordCommitResult(isCommitted: $0) }
     }
 
-    /// Calls `done` once no commit is pending, with whether all commits succeeded.
+    /// Calls `done` once no commit is pending. Its argument is true if all commits succeeded.
     func whenAllCommitsFinish(_ done: @escaping (Bool) -> Void) {
         self.done = done
-        finishIfDone()
+        completeIfNoCommitsPending()
     }
 
-    private func recordCommit(_ isCommitted: Bool) {
+    private func recordCommitResult(isCommitted: Bool) {
         pendingCommits -= 1
         if !isCommitted { self.isCommitted = false }
-        finishIfDone()
+        completeIfNoCommitsPending()
     }
 
-    private func finishIfDone() {
+    private func completeIfNoCommitsPending() {
         guard pendingCommits == 0, let done else { return }
         self.done = nil
         done(isCommitted)
@@ -197,7 +199,7 @@ private final class CommitTally: @unchecked Sendable {
 }
 
 extension CancelAllReply {
-    fileprivate mutating func recordDecision(_ decision: CancelDecision) {
+    fileprivate mutating func countCancelDecision(_ decision: CancelDecision) {
         switch decision {
         case .cancelled: cancelled += 1
         case .requested: requested += 1
@@ -207,8 +209,9 @@ extension CancelAllReply {
 }
 
 extension Limits {
-    /// The number of tasks cancelled in one step. Cancelling a task takes about as long as scanning 100.
+    /// The number of tasks cancelled in one event loop step. Cancelling one task takes about as long as scanning 100
+    /// tasks.
     fileprivate static let cancelledPerStep = 100
-    /// How long one request may keep cancelling. The caller waits for this time plus the commits.
+    /// How long one bulk cancellation request may keep cancelling tasks. The caller additionally waits for the commits.
     fileprivate static let bulkCancelTimeLimit = Duration.seconds(2)
 }

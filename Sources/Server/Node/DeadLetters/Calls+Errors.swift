@@ -6,21 +6,21 @@ extension Call {
     /// Returns dead letters, retrying tasks and the last hour's failed attempts, grouped by cause.
     static var errors: Call<ListRequest, ErrorsReply> {
         .init(.errors, from: .members, .listRequest, .errorsReply, deferredBy: \.queue) { queue, request, _, reply in
-            queue.groupErrors(request, reply)
+            queue.collectErrorGroups(matching: request, reply: reply)
         }
     }
 
     /// Returns the ordering keys whose first task has blocked the others for a long time.
     static var stalledKeys: Call<Void, StalledKeys> {
         .init(.stalledKeys, from: .members, .none, .stalledKeys, deferredBy: \.queue) { queue, _, _, reply in
-            queue.findStalledKeys(reply)
+            queue.findStalledOrderingKeys(reply: reply)
         }
     }
 
     /// Returns the status counts of the tasks in a bulk retry.
     static var retryCounts: Call<UInt64, TaskCounts> {
         .init(.retried, from: .members, .number, .taskCounts, by: \.queue) { queue, number, _ in
-            queue.retryCounts(for: number)
+            queue.taskCounts(inRetryNumber: number)
         }
     }
 }

@@ -16,9 +16,10 @@ struct NodeDeadLetterService: DeadLetterService {
         if !change.isPurge, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
             var workflows = TaskQuery()
             (workflows.listsWorkflows, workflows.limit) = (true, 1)
-            // If this fails, the owners report the steps of workflows as `remaining`.
+            // Retrying workflow steps needs a newer feature level. If enabling it fails, those steps are not retried
+            // and are counted as `remaining`.
             if await !taskService.tasks(matching: workflows).tasks.isEmpty {
-                _ = await settingsService.enableWorkflowRetries()
+                _ = await settingsService.enableWorkflowRetriesReturningProblem()
             }
         }
         let query = TaskQuery(
@@ -30,7 +31,8 @@ struct NodeDeadLetterService: DeadLetterService {
         // microsecond.
         if !change.isPurge { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
         let (responses, missing) = await fanOut.broadcastChange(
-            .changeDeadLetters, request, featureLevel: request.filter.requiredFeatureLevel, isCommitted: \.isCommitted)
+            .changeDeadLetters, request, requiredFeatureLevel: request.filter.requiredFeatureLevel,
+            isCommitted: \.isCommitted)
         var outcome = DeadLetterChangeOutcome(
             changed: responses.reduce(0) { $0 + Int(clamping: $1.changed) },
             remaining: responses.reduce(0) { $0 + Int(clamping: $1.remaining) }, missing: missing)
@@ -42,14 +44,15 @@ struct NodeDeadLetterService: DeadLetterService {
     func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview {
         let request = ListRequest(query, limit: 0)
         let (responses, missing) = await fanOut.queryAllLedgers(
-            .deadLetterGroups, request, within: .seconds(5), featureLevel: request.requiredFeatureLevel)
+            .deadLetterGroups, request, within: .seconds(5), requiredFeatureLevel: request.requiredFeatureLevel)
         return DeadLetterOverview(
             groups: responses.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
     }
 
     func errorGroups(matching query: TaskQuery) async -> ErrorOverview {
         let (responses, missing) = await fanOut.queryAllLedgers(
-            .errors, ListRequest(query, limit: 0), within: .seconds(2), featureLevel: Limits.historyFeatureLevel)
+            .errors, ListRequest(query, limit: 0), within: .seconds(2), requiredFeatureLevel: Limits.historyFeatureLevel
+        )
         let groups = responses.sorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
         return ErrorOverview(groups: groups, at: node.timestamp, missing: missing)
     }
@@ -61,16 +64,17 @@ struct NodeDeadLetterService: DeadLetterService {
         for start in stride(from: 0, to: ids.count, by: Limits.listedIDs) {
             var request = ListRequest(TaskQuery(), limit: 0)
             (request.ids, request.retry) = (Array(ids[start...].prefix(Limits.listedIDs)), number)
-            // The tasks of an owner that does not respond are counted as unknown.
+            // Missing responses are ignored, because the tasks of a node that does not respond are later counted as
+            // unknown.
             _ = await fanOut.callAllNodes(
-                .list, request, within: .seconds(2), featureLevel: request.requiredFeatureLevel)
+                .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
         }
         return RetryID(number: number, count: UInt32(clamping: ids.count))
     }
 
     func outcome(of retry: RetryID) async -> RetryOutcome {
         let (responses, missing) = await fanOut.callAllNodes(
-            .retryCounts, retry.number, within: Limits.statusTimeout, featureLevel: Limits.historyFeatureLevel)
+            .retryCounts, retry.number, within: Limits.statusTimeout, requiredFeatureLevel: Limits.historyFeatureLevel)
         return RetryOutcome(
             id: retry, counts: responses.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
     }

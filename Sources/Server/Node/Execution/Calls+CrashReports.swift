@@ -6,7 +6,8 @@ import ApusWire
 struct CrashReport: Hashable, Sendable {
     var subject: NodeID
     var digests: [UInt64]
-    /// Whether the sender has processed every message that it received from `subject`.
+    /// Whether the sender has processed every message from the dead node (`subject`), so that it will find no further
+    /// tasks.
     var isComplete: Bool
 }
 
@@ -20,7 +21,7 @@ extension Call {
 
 extension Codec {
     static var crashReport: Codec<CrashReport> {
-        let digests = Codec<[UInt64]>.array(of: .number, upTo: Limits.suspects, "suspects")
+        let digests = Codec<[UInt64]>.array(of: .number, upTo: Limits.suspects, fieldName: "suspects")
         return .init(
             { writer, crashReport in
                 writer.writeNodeID(crashReport.subject)
@@ -35,33 +36,37 @@ extension Codec {
 // Crash reports are exchanged immediately, because clients retry at another node within milliseconds, long before a
 // view reassigns the dead node's tasks.
 extension NodeContext {
-    /// Reports the tasks that were running on `peer`, after a link to it ended without a goodbye or a view removed it.
-    /// Each pair of nodes has two links, and either may end first.
+    /// Reports the tasks that were running on `peer` to all connected nodes, because one of them may have crashed it.
+    /// Called when a connection to `peer` ends unexpectedly or a view removes `peer`. Two nodes have one connection in
+    /// each direction, and either may end first.
     ///
     /// - Parameters:
-    ///   - isLost: Whether the peer closed the connection, as an exiting process does, rather than going silent.
-    ///   - isInbound: Whether the link carried the peer's leases, so that no more leases can arrive.
-    func reportCrashSuspects(of peer: NodeID, isLost: Bool = false, isInbound: Bool = false) {
-        guard platform.suspects != nil, !isInbound || views.isNameListedInView(peer) else { return }
+    ///   - wasClosedByPeer: Whether the peer closed the connection, as an exiting process does, rather than going
+    ///     silent.
+    ///   - isInboundLink: Whether the connection carried the peer's leases, so that no more leases can arrive.
+    func reportCrashSuspects(of peer: NodeID, wasClosedByPeer: Bool = false, isInboundLink: Bool = false) {
+        guard platform.suspects != nil, !isInboundLink || views.isNameListedInView(peer) else { return }
         let others = links.peers.values.filter { $0 != peer && links.isLinked($0) }.sorted()
-        if isLost, views.isNameListedInView(peer) {
-            updateInvestigation(about: peer) { $0.recordLostLink(peer, awaiting: Set(others + [identity])) }
+        if wasClosedByPeer, views.isNameListedInView(peer) {
+            updateCrashInvestigation(about: peer) {
+                $0.recordLostLink(to: peer, awaitingReportsFrom: Set(others + [identity]))
+            }
         }
         let begun =
             replicas.copies.flatMap { $0.state.startedTasks(by: peer) }
             + components.queue.onLoop { $0.owner.inspector.startedTasks(by: peer) }
         let digests = Array(Set(begun.lazy.map(WorkDigest.compute)).prefix(Limits.suspects))
-        guard isInbound || !digests.isEmpty else { return }
-        let crashReport = CrashReport(subject: peer, digests: digests, isComplete: isInbound)
+        guard isInboundLink || !digests.isEmpty else { return }
+        let crashReport = CrashReport(subject: peer, digests: digests, isComplete: isInboundLink)
         handleCrashReport(crashReport, from: identity)
         for other in others { rpc.notify(.suspects, crashReport, to: other) }
     }
 
     fileprivate func handleCrashReport(_ crashReport: CrashReport, from reporter: NodeID) {
         let subject = crashReport.subject
-        platform.suspects?.add(crashReport.digests)
+        platform.suspects?.addSuspects(taskDigests: crashReport.digests)
         if crashReport.isComplete, views.isNameListedInView(subject) {
-            updateInvestigation(about: subject) { $0.recordReport(about: subject, from: reporter) }
+            updateCrashInvestigation(about: subject) { $0.recordReport(about: subject, from: reporter) }
         }
         guard !crashReport.digests.isEmpty else { return }
         logger.info(
@@ -69,16 +74,16 @@ extension NodeContext {
             metadata: ["peer": "\(subject)", "count": "\(crashReport.digests.count)", "witness": "\(reporter)"])
     }
 
-    private func updateInvestigation(about subject: NodeID, _ change: (inout CrashInvestigations) -> Void) {
+    private func updateCrashInvestigation(about subject: NodeID, _ mutate: (inout CrashInvestigations) -> Void) {
         guard let suspects = platform.suspects else { return }
         var isNew = false
         suspects.updateInvestigations { investigations in
             isNew = !investigations.isInvestigating(subject)
-            change(&investigations)
+            mutate(&investigations)
         }
         guard isNew else { return }
         _ = scheduler.schedule(after: Limits.crashInvestigationTimeout) {
-            suspects.updateInvestigations { $0.remove(subject) }
+            suspects.updateInvestigations { $0.removeInvestigation(of: subject) }
         }
     }
 }

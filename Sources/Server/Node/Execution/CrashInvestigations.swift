@@ -11,30 +11,31 @@ import ApusPrimitives
 /// | the node is linked again, or `Limits.crashInvestigationTimeout` passes | is removed |
 struct CrashInvestigations {
     private struct Investigation {
-        /// The nodes whose reports are required. Nil if only other nodes have lost their links so far.
-        var awaited: Set<NodeID>?  // Bound: one entry per member.
-        var reported: Set<NodeID> = []  // Bound: one entry per member.
+        /// The nodes whose crash reports are required. Nil if this node has received a report but has not lost its own
+        /// connection to the crashed node.
+        var awaited: Set<NodeID>?  // Bound: at most one entry per member.
+        var reported: Set<NodeID> = []  // Bound: at most one entry per member.
     }
 
-    private var investigations: [NodeID: Investigation] = [:]  // Bound: one entry per recently lost member.
+    private var investigations: [NodeID: Investigation] = [:]  // Bound: at most one entry per recently lost member.
 
     /// Whether any investigation is still missing a report.
     var isOpen: Bool { investigations.values.contains { $0.awaited?.isSubset(of: $0.reported) == false } }
 
-    func isInvestigating(_ subject: NodeID) -> Bool { investigations[subject] != nil }
+    func isInvestigating(_ crashedNode: NodeID) -> Bool { investigations[crashedNode] != nil }
 
-    mutating func recordLostLink(_ subject: NodeID, awaiting reporters: Set<NodeID>) {
-        for other in Array(investigations.keys) { investigations[other]?.reported.insert(subject) }
-        if investigations[subject]?.awaited == nil {
-            investigations[subject, default: Investigation()].awaited = reporters
+    mutating func recordLostLink(to crashedNode: NodeID, awaitingReportsFrom reporters: Set<NodeID>) {
+        for other in Array(investigations.keys) { investigations[other]?.reported.insert(crashedNode) }
+        if investigations[crashedNode]?.awaited == nil {
+            investigations[crashedNode, default: Investigation()].awaited = reporters
         }
     }
 
-    mutating func recordReport(about subject: NodeID, from reporter: NodeID) {
-        investigations[subject, default: Investigation()].reported.insert(reporter)
+    mutating func recordReport(about crashedNode: NodeID, from reporter: NodeID) {
+        investigations[crashedNode, default: Investigation()].reported.insert(reporter)
     }
 
-    mutating func remove(_ subject: NodeID) { investigations[subject] = nil }
+    mutating func removeInvestigation(of crashedNode: NodeID) { investigations[crashedNode] = nil }
 }
 
 extension Limits {

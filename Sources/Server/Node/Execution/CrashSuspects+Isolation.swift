@@ -1,26 +1,32 @@
 import ApusTaskExecution
 
 extension CrashSuspects {
-    /// Runs an attempt, in a subprocess if it is suspected of crashing nodes.
+    /// Runs an attempt. The attempt runs in a subprocess if its task is suspected of crashing nodes and the handler
+    /// supports subprocesses.
     ///
-    /// - Parameter isSuspect: Whether the task's owner has marked the task as a suspect.
-    func run(_ handler: any TaskHandler, _ attempt: TaskAttempt, isSuspect: Bool) async throws -> [UInt8] {
-        // Recording a task only helps if its next attempt can be isolated.
+    /// - Parameter isCrashSuspect: Whether the node that owns the task has marked it as a suspect.
+    func runAttempt(handler: any TaskHandler, attempt: TaskAttempt, isCrashSuspect: Bool) async throws -> [UInt8] {
+        // Skip crash tracking if the handler cannot run in a subprocess, because a suspect could not be isolated
+        // anyway.
         guard let subprocessHandler = handler.subprocessHandler else { return try await handler.run(attempt) }
         let digest = WorkDigest.compute(attempt.spec)
-        if isSuspect || contains(digest) {
+        if isCrashSuspect || isSuspect(taskDigest: digest) {
             do {
                 let result = try await subprocessHandler.run(attempt)
-                remove(digest)
+                clearSuspect(taskDigest: digest)
                 return result
             } catch {
                 let hasCrashed = (error as? HandlerError)?.type == HandlerError.processEnded
-                if hasCrashed { add([digest]) } else if !(error is CancellationError) { remove(digest) }
+                if hasCrashed {
+                    addSuspects(taskDigests: [digest])
+                } else if !(error is CancellationError) {
+                    clearSuspect(taskDigest: digest)
+                }
                 throw error
             }
         }
-        let index = await recordTaskStart(digest)
-        defer { recordTaskEnd(index) }
+        let index = await recordTaskStart(digest: digest)
+        defer { recordTaskEnd(wordIndex: index) }
         return try await handler.run(attempt)
     }
 }

@@ -37,7 +37,7 @@ package final class CrashSuspects: Sendable {
     private let investigations = Mutex(CrashInvestigations())
     private let isInvestigationOpen = Atomic(false)
 
-    /// Loads the suspects that the previous process left.
+    /// Loads the digests of the tasks that were running when this node's previous process died.
     ///
     /// - Parameter directory: The data directory, or nil to disable recording this process's work.
     package init(in directory: String?, logger: Logger) {
@@ -60,32 +60,32 @@ package final class CrashSuspects: Sendable {
         isEmpty = Atomic(interrupted.isEmpty)
     }
 
-    func contains(_ digest: UInt64) -> Bool {
-        // Check the investigation first, because a report's digests are added before the report closes the
-        // investigation.
+    func isSuspect(taskDigest digest: UInt64) -> Bool {
+        // Every task is a suspect while crash reports are outstanding. Read that flag before `known`, because a
+        // report's digests are added before the flag is cleared.
         isInvestigationOpen.load(ordering: .acquiring)
             || !isEmpty.load(ordering: .relaxed) && known.withLock { $0.contains(digest) }
     }
 
-    func updateInvestigations(_ change: (inout CrashInvestigations) -> Void) {
+    func updateInvestigations(_ mutate: (inout CrashInvestigations) -> Void) {
         investigations.withLock { investigations in
-            change(&investigations)
+            mutate(&investigations)
             isInvestigationOpen.store(investigations.isOpen, ordering: .releasing)
         }
     }
 
-    func add(_ digests: [UInt64]) {
+    func addSuspects(taskDigests digests: [UInt64]) {
         guard !digests.isEmpty else { return }
         known.withLock { known in
-            // At worst, a forgotten suspect crashes one more process.
+            // Clear the set when it is full. At worst, a discarded suspect crashes one more process.
             if known.count + digests.count > Limits.suspects { known = [] }
             known.formUnion(digests.prefix(Limits.suspects))
             isEmpty.store(known.isEmpty, ordering: .relaxed)
         }
     }
 
-    /// Clears a suspect that has finished in a subprocess without crashing it.
-    func remove(_ digest: UInt64) {
+    /// Stops suspecting a task, after it has finished in a subprocess without crashing.
+    func clearSuspect(taskDigest digest: UInt64) {
         guard !isEmpty.load(ordering: .relaxed) else { return }
         known.withLock { known in
             known.remove(digest)
@@ -103,14 +103,14 @@ package final class CrashSuspects: Sendable {
             return true
         }
         guard file.crashingMessages.isEmpty || !file.crashingMessages.contains(digest) else { return false }
-        file.setCurrentMessage(digest)
-        defer { file.setCurrentMessage(0) }
+        file.setCurrentMessage(digest: digest)
+        defer { file.setCurrentMessage(digest: 0) }
         try body()
         return true
     }
 
-    func recordTaskStart(_ digest: UInt64) async -> Int? { await file?.recordTaskStart(digest) }
-    func recordTaskEnd(_ index: Int?) { if let index { file?.recordTaskEnd(index) } }
+    func recordTaskStart(digest: UInt64) async -> Int? { await file?.recordTaskStart(digest: digest) }
+    func recordTaskEnd(wordIndex index: Int?) { if let index { file?.recordTaskEnd(wordIndex: index) } }
 }
 
 extension Limits {

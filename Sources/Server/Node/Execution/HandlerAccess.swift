@@ -11,7 +11,8 @@ struct HandlerAccess: ClusterAccess {
         do {
             return try await NodeService(node).storedFile(id) { _ in true }
         } catch {
-            throw HandlerError(error, "file_unavailable", notFoundMessage: "file \(id) does not exist or has expired")
+            throw HandlerError(
+                error, type: "file_unavailable", notFoundMessage: "file \(id) does not exist or has expired")
         }
     }
 
@@ -21,7 +22,7 @@ struct HandlerAccess: ClusterAccess {
                 type: "too_large", message: "a file must be at most \(Limits.fileBytes) bytes, got \(file.bytes.count)",
                 isRetryable: false)
         }
-        switch await NodeService(node).storeFile(file, for: milliseconds) {
+        switch await NodeService(node).storeFile(file, retentionMilliseconds: milliseconds) {
         case .stored(let id, _): return id
         case .storageFull:
             throw HandlerError(
@@ -37,14 +38,14 @@ struct HandlerAccess: ClusterAccess {
             return try await NodeWorkflowService(node: node).parents(of: task, after: cursor)
         } catch {
             throw HandlerError(
-                error, "parent_result_unavailable",
+                error, type: "parent_result_unavailable",
                 notFoundMessage: "the task's workflow has finished; retry the workflow")
         }
     }
 }
 
 extension HandlerError {
-    fileprivate init(_ lookupError: TaskLookupError, _ type: String, notFoundMessage: String) {
+    fileprivate init(_ lookupError: TaskLookupError, type: String, notFoundMessage: String) {
         switch lookupError {
         case .archived, .expired, .unknown: self.init(type: type, message: notFoundMessage, isRetryable: false)
         case .unavailable(let reason), .unconfirmed(let reason):

@@ -21,7 +21,8 @@ import Synchronization
 final class InFlightFile: @unchecked Sendable {
     static let file = "begun"
     private static let crashingMessageWords = 8..<72
-    /// The words for running tasks: twice the maximum number of slots.
+    /// The indices of the file's 64-bit words that hold the digests of running tasks. There are twice as many words as
+    /// the maximum number of slots.
     private static let taskWords = 72..<72 + 2 * Limits.slots.upperBound
     private static let bytes = taskWords.upperBound * MemoryLayout<UInt64>.size
 
@@ -29,15 +30,17 @@ final class InFlightFile: @unchecked Sendable {
     let interruptedTasks: [UInt64]
     /// The digests of the messages that have crashed a process of this node.
     let crashingMessages: Set<UInt64>
-    /// Never closed, because the fault handler may use it at any time.
+    /// The file's descriptor. It is never closed, because a fatal signal handler may use it at any time.
     private let descriptor: Int32
-    /// The in-memory copy of words 0 to 2.
+    /// The in-memory copy of the file's first three words: the faulting thread, the event loop's thread and the digest
+    /// of the current message.
     private let header: UnsafeMutablePointer<Atomic<UInt64>>
     private let writer = DispatchQueue(label: "apus.begun")
     private var freeWords = Array(taskWords)
 
     init(in directory: String) throws(SystemError) {
-        let descriptor = try DurableFile.open(directory + "/" + Self.file, O_RDWR | O_CREAT | O_CLOEXEC)
+        let descriptor = try DurableFile.openDescriptor(
+            at: directory + "/" + Self.file, flags: O_RDWR | O_CREAT | O_CLOEXEC)
         var old = [UInt64](repeating: 0, count: Self.taskWords.upperBound)
         _ = old.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, $0.count, 0) }
         interruptedTasks = Array(Set(old[Self.taskWords]).subtracting([0]))
@@ -57,38 +60,39 @@ final class InFlightFile: @unchecked Sendable {
         header = .allocate(capacity: FaultRecorder.wordCount)
         for index in 0..<FaultRecorder.wordCount { (header + index).initialize(to: Atomic(0)) }
         FaultRecorder.installSignalHandlers(
-            UnsafeMutableRawPointer(header).assumingMemoryBound(to: UInt64.self), file: descriptor)
+            faultRecord: UnsafeMutableRawPointer(header).assumingMemoryBound(to: UInt64.self),
+            fileDescriptor: descriptor)
     }
 
     /// Records a running task, and returns once its digest is in the file.
     ///
     /// - Returns: The index to pass to `recordTaskEnd`, or nil if the file is full.
-    func recordTaskStart(_ digest: UInt64) async -> Int? {
+    func recordTaskStart(digest: UInt64) async -> Int? {
         await withCheckedContinuation { continuation in
             writer.async { [self] in
                 let index = freeWords.popLast()
-                if let index { write(digest, at: index) }
+                if let index { writeDigest(digest, atWordIndex: index) }
                 continuation.resume(returning: index)
             }
         }
     }
 
-    func recordTaskEnd(_ index: Int) {
+    func recordTaskEnd(wordIndex index: Int) {
         writer.async { [self] in
-            write(0, at: index)
+            writeDigest(0, atWordIndex: index)
             freeWords.append(index)
         }
     }
 
-    /// Records the message that the event loop is handling, or 0 when it has finished. Must be called on the event
-    /// loop.
-    func setCurrentMessage(_ digest: UInt64) {
+    /// Records the digest of the message that the event loop is handling. Pass 0 when handling has finished. Must be
+    /// called on the event loop.
+    func setCurrentMessage(digest: UInt64) {
         if header[1].load(ordering: .relaxed) == 0 { header[1].store(UInt64(pthread_self()), ordering: .relaxed) }
         header[2].store(digest, ordering: .relaxed)
     }
 
-    private func write(_ digest: UInt64, at index: Int) {
-        // Dropped: the journal reports a failing disk, and the task's owner still counts its interruptions.
+    private func writeDigest(_ digest: UInt64, atWordIndex index: Int) {
+        // Dropped: the write error. The journal reports disk failures, and owners still count interruptions.
         _ = withUnsafeBytes(of: digest) { pwrite(descriptor, $0.baseAddress, $0.count, index * $0.count) }
     }
 }

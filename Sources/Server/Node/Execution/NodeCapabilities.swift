@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// The task types and queues that a node's slots run. The node still accepts, owns and replicates all other tasks.
+/// The task types and queues whose tasks a node executes. The node still accepts, owns and replicates all other tasks.
 struct NodeCapabilities: Hashable, Sendable {
     var types: [String]
     /// The queues that the node serves. Empty means all queues.
@@ -12,7 +12,7 @@ struct NodeCapabilities: Hashable, Sendable {
 
 extension Codec {
     static var capabilities: Codec<NodeCapabilities> {
-        let types = Codec<[String]>.array(of: .typeName, upTo: Limits.servedTypes, "task types")
+        let types = Codec<[String]>.array(of: .typeName, upTo: Limits.servedTypes, fieldName: "task types")
         return .init(
             { writer, capabilities in
                 types.write(&writer, capabilities.types)
@@ -27,8 +27,8 @@ extension Codec {
 }
 
 extension NodeConfiguration {
-    /// The configured queues plus the callback delivery queue, which operators would not think to list. Empty means all
-    /// queues.
+    /// The queues whose tasks this node runs: the configured queues, plus the internal queue for callback deliveries.
+    /// Empty means all queues.
     var servedQueues: [String] { queues.isEmpty ? [] : Set(queues + [TaskSpec.deliveryQueue]).sorted() }
 }
 

@@ -5,14 +5,14 @@ import ApusTaskLedger
 extension SlotPool {
     /// Calls the handler on the current thread, and converts its result or error to an outcome.
     ///
-    /// - Parameter isSuspect: See `Assignment.isSuspect`.
+    /// - Parameter isCrashSuspect: Whether the task may have crashed a node, and should therefore run in a subprocess.
     nonisolated func runHandler(
-        _ handler: any TaskHandler, _ input: TaskAttempt, _ attempt: AttemptID, isSuspect: Bool
+        _ handler: any TaskHandler, input: TaskAttempt, attemptID: AttemptID, isCrashSuspect: Bool
     ) async -> AttemptOutcome {
         do {
             let result =
                 if let suspects = node.platform.suspects {
-                    try await suspects.run(handler, input, isSuspect: isSuspect)
+                    try await suspects.runAttempt(handler: handler, attempt: input, isCrashSuspect: isCrashSuspect)
                 } else {
                     try await handler.run(input)
                 }
@@ -25,7 +25,7 @@ extension SlotPool {
                         isRetryable: false))
             }
             guard result.count > node.configuration.inlineResultBytes else { return .completed(.inline(result)) }
-            if let detached = await LargeResultClient(node: node).storeLargeResult(result, of: attempt) {
+            if let detached = await LargeResultClient(node: node).storeLargeResult(result, of: attemptID) {
                 return .completed(.detached(detached))
             }
             return .failed(
@@ -35,7 +35,8 @@ extension SlotPool {
                         "no node has enough disk space for a result of \(result.count) bytes; see `apus status`",
                     isRetryable: true))
         } catch let suspended as AttemptSuspended {
-            // The attempt keeps its slot until the cluster responds or the attempt times out.
+            // Retry until the awaited tasks can be looked up or the attempt times out. The attempt keeps its slot in
+            // the meantime.
             let resolver = DependencyResolver(node: node)
             while !Task.isCancelled {
                 if let outcome = await resolver.attemptOutcome(for: suspended.suspension) { return outcome }

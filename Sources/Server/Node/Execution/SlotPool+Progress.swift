@@ -5,7 +5,7 @@ import ApusViews
 
 /// Forwards the progress and checkpoints of running handlers to the owners of their tasks.
 extension SlotPool {
-    func makeReporter(for attempt: AttemptID) -> AttemptReporter {
+    func makeProgressReporter(for attempt: AttemptID) -> AttemptReporter {
         AttemptReporter(
             progress: { [self] fraction, note in
                 let progress = TaskProgress(fraction, note, at: node.timestamp)
@@ -34,7 +34,7 @@ extension SlotPool {
     }
 
     /// Sends the latest progress of each attempt to its owner. Called at most twice per second.
-    func sendProgress() {
+    func sendProgressToOwners() {
         guard !progress.isEmpty, let view else { return }
         for attempt in progress.keys.sorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
             guard isRunning(attempt), let name = view.ledger(attempt.ledger)?.primary.name,

@@ -6,33 +6,33 @@ import ApusTaskLedger
 /// Only the two ends of a large payload are hashed, to keep the digest cheap.
 enum WorkDigest {
     static func compute(_ spec: TaskSpec) -> UInt64 {
-        compute(spec.type, spec.payload, seed: 0)
+        computeDigest(name: spec.type, content: spec.payload, seed: 0)
     }
 
-    /// Returns the digest of a message. The digest includes this program's version, so that an upgraded node tries the
-    /// message again.
+    /// Returns the digest of a message. The digest includes the Apus version, so that a message that crashed one
+    /// version is tried again after an upgrade.
     static func compute(_ frame: Frame, from sender: NodeName) -> UInt64 {
-        compute(sender.rawValue, frame.body, seed: UInt64(frame.tag) ^ release)
+        computeDigest(name: sender.rawValue, content: frame.body, seed: UInt64(frame.tag) ^ release)
     }
 
-    private static let release = compute(Release.version, [], seed: 1)
+    private static let release = computeDigest(name: Release.version, content: [], seed: 1)
 
-    private static func compute(_ name: String, _ content: [UInt8], seed: UInt64) -> UInt64 {
-        var digest = mix(UInt64(content.count), 0x9E37_79B9_7F4A_7C15 ^ seed)
+    private static func computeDigest(name: String, content: [UInt8], seed: UInt64) -> UInt64 {
+        var digest = mixedDigest(UInt64(content.count), withWord: 0x9E37_79B9_7F4A_7C15 ^ seed)
         var name = name
-        name.withUTF8 { add(UnsafeRawBufferPointer($0), to: &digest) }
+        name.withUTF8 { mixBytes(UnsafeRawBufferPointer($0), into: &digest) }
         content.withUnsafeBytes { bytes in
-            add(UnsafeRawBufferPointer(rebasing: bytes.prefix(Limits.digestedBytes)), to: &digest)
+            mixBytes(UnsafeRawBufferPointer(rebasing: bytes.prefix(Limits.digestedBytes)), into: &digest)
             let rest = min(Limits.digestedBytes, max(0, bytes.count - Limits.digestedBytes))
-            add(UnsafeRawBufferPointer(rebasing: bytes.suffix(rest)), to: &digest)
+            mixBytes(UnsafeRawBufferPointer(rebasing: bytes.suffix(rest)), into: &digest)
         }
         return max(1, digest)
     }
 
-    private static func add(_ bytes: UnsafeRawBufferPointer, to digest: inout UInt64) {
+    private static func mixBytes(_ bytes: UnsafeRawBufferPointer, into digest: inout UInt64) {
         var position = 0
         while position + 8 <= bytes.count {
-            digest = mix(digest, bytes.loadUnaligned(fromByteOffset: position, as: UInt64.self))
+            digest = mixedDigest(digest, withWord: bytes.loadUnaligned(fromByteOffset: position, as: UInt64.self))
             position += 8
         }
         var rest = UInt64(bytes.count - position)
@@ -40,10 +40,10 @@ enum WorkDigest {
             rest = rest << 8 | UInt64(bytes[position])
             position += 1
         }
-        digest = mix(digest, rest)
+        digest = mixedDigest(digest, withWord: rest)
     }
 
-    private static func mix(_ digest: UInt64, _ word: UInt64) -> UInt64 {
+    private static func mixedDigest(_ digest: UInt64, withWord word: UInt64) -> UInt64 {
         let product = (digest ^ word).multipliedFullWidth(by: 0xD6E8_FEB8_6659_FD93)
         return product.high ^ product.low &+ 0x2545_F491_4F6C_DD1D
     }

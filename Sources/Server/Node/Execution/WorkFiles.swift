@@ -21,7 +21,7 @@ final class WorkFiles: Sendable {
     }
 
     static let directories = ["images", "outbox"]
-    /// A marker file whose modification time records when cleanup first ran.
+    /// The name of a marker file whose modification time records when cleanup first ran.
     private static let removalStartFile = ".removal-since"
 
     private let path: String
@@ -30,22 +30,22 @@ final class WorkFiles: Sendable {
     private let logger: Logger
     private let queue = DispatchQueue(label: "apus.work-files", qos: .utility)
     private let lastSizes = Mutex(Sizes())
-    /// The offset between the wall clock and the monotonic clock in seconds, and the time since which it has been
-    /// steady.
+    /// The offset in seconds between the wall clock and the monotonic clock, and the time at which that offset last
+    /// jumped. Nil before the first scan.
     private let clock = Mutex<(offset: Double, since: Instant)?>(nil)
 
-    init(_ path: String, age: Duration?, logger: Logger) {
+    init(directory path: String, retention: Duration?, logger: Logger) {
         self.path = path
-        self.age = age
+        self.age = retention
         self.logger = logger
     }
 
     var sizes: Sizes { lastSizes.withLock { $0 } }
 
-    /// Scans now, and then periodically while the event loop runs.
+    /// Cleans up the work directory now, and then periodically while the event loop runs.
     func start(on scheduler: any Scheduler) {
         queue.async { [self] in
-            deleteExpiredFilesAndMeasure(at: Date(), scheduler.now)
+            deleteExpiredFilesAndMeasureUsage(at: Date(), monotonicTime: scheduler.now)
             scheduler.execute {
                 _ = scheduler.schedule(after: Limits.workFileInterval) { [weak self] in self?.start(on: scheduler) }
             }
@@ -53,17 +53,18 @@ final class WorkFiles: Sendable {
     }
 
     /// Deletes expired files and measures the remaining ones.
-    func deleteExpiredFilesAndMeasure(at now: Date, _ instant: Instant) {
+    func deleteExpiredFilesAndMeasureUsage(at now: Date, monotonicTime: Instant) {
         var sizes = Sizes()
-        let mayRemove = isClockSteady(now, instant)
+        let mayRemove = isWallClockSteady(at: now, monotonicTime: monotonicTime)
         let since = age == nil ? now : loadOrCreateRetentionStart(now: now)
         for (index, directory) in Self.directories.enumerated() {
             var removed = 0
-            forEachFile(of: "\(path)/\(directory)") { name, file, status in
+            forEachFile(inDirectory: "\(path)/\(directory)") { name, file, status in
                 let isPart = name.hasPrefix(".") && name.hasSuffix(".tmp")
                 guard TaskID(name.drop { $0 == "." }.prefix { $0 != "." }) != nil else { return }
                 let changed = Date(timeIntervalSince1970: Double(status.st_mtim.tv_sec))
-                // A partial file that is older than the maximum task timeout has no writer any more.
+                // A temporary file that is older than the maximum task timeout is abandoned, because no task can still
+                // be writing it.
                 let limit = isPart ? .seconds(Limits.timeoutSeconds) : age
                 if mayRemove, let limit,
                     now.timeIntervalSince(isPart ? changed : max(changed, since)) > limit.secondsValue
@@ -86,14 +87,14 @@ final class WorkFiles: Sendable {
         lastSizes.withLock { $0 = measured }
     }
 
-    private func isClockSteady(_ now: Date, _ instant: Instant) -> Bool {
-        let offset = now.timeIntervalSince1970 - (instant - .zero).secondsValue
+    private func isWallClockSteady(at now: Date, monotonicTime: Instant) -> Bool {
+        let offset = now.timeIntervalSince1970 - (monotonicTime - .zero).secondsValue
         return clock.withLock { clock in
             guard let known = clock, abs(known.offset - offset) < 60 else {
-                clock = (offset, instant)
+                clock = (offset, monotonicTime)
                 return false
             }
-            return instant - known.since >= Limits.steadyClock
+            return monotonicTime - known.since >= Limits.steadyClock
         }
     }
 
@@ -108,7 +109,7 @@ final class WorkFiles: Sendable {
 
     /// Calls `body` for each regular file in the directory, without following symbolic links. A missing directory
     /// counts as empty.
-    private func forEachFile(of directory: String, _ body: (_ name: String, _ path: String, stat) -> Void) {
+    private func forEachFile(inDirectory directory: String, _ body: (_ name: String, _ path: String, stat) -> Void) {
         let descriptor = open(directory, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
         guard descriptor >= 0 else { return }
         guard let stream = fdopendir(descriptor) else {
@@ -127,7 +128,7 @@ final class WorkFiles: Sendable {
         }
     }
 
-    /// Returns a warning if the task files use more disk space than remains free.
+    /// Returns a warning if the task files use more disk space than remains free, otherwise nil.
     func diskUsageWarning(for node: NodeName) -> String? {
         let sizes = sizes
         let sum = sizes.bytes.reduce(0) { $0 + $1.bytes }

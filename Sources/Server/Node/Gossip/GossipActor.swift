@@ -22,15 +22,15 @@ actor GossipActor {
     private let contacts: [Address]
     private var leaveWaiters: [CheckedContinuation<Void, Never>] = []
     private var isStopped = false
-    /// Whether joining waits until the node has confirmed its identity. A node without a cluster waits for the
-    /// registry, if there is one, to name the cluster, because a seed's address may now belong to another cluster. A
-    /// node with a view waits for a voter, because another machine may have taken its name.
+    /// Whether this node is postponing its join. A new node first reads the cluster ID from Redis, if configured,
+    /// because a seed's address may now belong to another cluster. A restarted node first waits for a voter, because
+    /// another machine may have taken its name.
     private var isJoinDeferred: Bool
     /// Nodes that use an incompatible gossip version. Each is logged once a day.
     private var incompatibleNodes = Table<Address, Void>(
         "incompatible_nodes", limit: Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
 
-    init(_ node: NodeContext, known view: View?, seed: UInt64) {
+    init(_ node: NodeContext, storedView view: View?, seed: UInt64) {
         self.node = node
         alarm = Alarm(on: node.scheduler)
         // The seeds come last so that they are kept if the list is truncated.
@@ -63,7 +63,7 @@ actor GossipActor {
         self.channel = channel
         guard isJoinDeferred else { return handle(.join(seeds: contacts)) }
         _ = node.scheduler.schedule(after: Limits.deferredJoinTimeout) { [self] in
-            // Keep waiting while the node that holds this node's name is being probed.
+            // Do not join while this node is still probing another node that has taken its name.
             onLoop { actor in if actor.node.views.replacement == nil { actor.joinIfDeferred() } }
         }
     }
@@ -75,9 +75,9 @@ actor GossipActor {
         handle(.join(seeds: contacts))
     }
 
-    /// Handles the cluster ID stored in the registry, or nil if there is none. A node without a view adopts that ID,
-    /// because a former member's address may now belong to another cluster.
-    func handleRegistryClusterID(_ cluster: ClusterID?) {
+    /// Joins the cluster whose ID is stored in Redis; `cluster` is nil if Redis has none. Does nothing if this node
+    /// already has a view. Knowing the ID prevents joining another cluster that now uses a former member's address.
+    func joinCluster(registeredAs cluster: ClusterID?) {
         guard node.view == nil else { return }
         if let cluster { handle(.viewChanged(number: 0, of: cluster)) }
         joinIfDeferred()
@@ -88,7 +88,7 @@ actor GossipActor {
         alarm.cancel()
         channel?.close()
         channel = nil
-        finishLeaving()
+        resumeLeaveWaiters()
     }
 
     /// Announces that this node is leaving, and returns once enough peers have been notified.
@@ -100,35 +100,36 @@ actor GossipActor {
         }
     }
 
-    private func finishLeaving() {
+    private func resumeLeaveWaiters() {
         for continuation in leaveWaiters { continuation.resume() }
         leaveWaiters.removeAll()
     }
 
     func receive(_ bytes: ArraySlice<UInt8>, from address: Address) {
         switch node.authenticator.policy.receive(bytes, from: address, at: node.now) {
-        case .gossip(let bytes): handleGossip(bytes, from: address)
+        case .gossip(let bytes): handleGossipPacket(bytes, from: address)
         case .ignored: break
         case .forged:
             node.ignore(
                 "a gossip packet from \(address) has the cluster key's ID, but failed authentication", at: .datagram,
-                "the packet was dropped", raisesWarning: false)
+                effect: "the packet was dropped", raisesWarning: false)
         case .mismatch(let mismatch, let notice):
             node.ignore(
-                node.keyMismatchWarning(for: mismatch), at: .clusterKey, "its gossip packets are dropped",
+                node.keyMismatchWarning(for: mismatch), at: .clusterKey, effect: "its gossip packets are dropped",
                 raisesWarning: false)
             if let notice { channel?.send(notice, to: address) }
         }
     }
 
-    private func handleGossip(_ bytes: ArraySlice<UInt8>, from address: Address) {
-        // A reply would announce this node before it knows that its name is free.
+    private func handleGossipPacket(_ bytes: ArraySlice<UInt8>, from address: Address) {
+        // Ignore gossip while the join is deferred, because a reply would announce this node before it knows that its
+        // name is free.
         if isJoinDeferred, node.view != nil { return }
         do throws(GossipDecodingError) {
             let message = try codec.decode(bytes)
             handle(.received(message, from: address))
-            guard let profile = machine.member(message.sender.name)?.profile else { return }
-            node.authenticator.policy.recordAliases([profile.gossip, profile.peer], of: address, at: node.now)
+            guard let profile = machine.member(named: message.sender.name)?.profile else { return }
+            node.authenticator.policy.copyKnownKeys(to: [profile.gossip, profile.peer], from: address, at: node.now)
         } catch .version(let version) {
             guard incompatibleNodes.value(of: address, at: node.now) == nil else { return }
             incompatibleNodes.set(address, to: (), at: node.now)
@@ -137,23 +138,24 @@ actor GossipActor {
                 metadata: ["node": "\(address)", "its format": "\(version)", "own format": "\(GossipCodec.version)"])
         } catch {
             node.ignore(
-                "cannot decode a gossip packet from \(address): \(error)", at: .datagram, "the packet was dropped",
+                "cannot decode a gossip packet from \(address): \(error)", at: .datagram,
+                effect: "the packet was dropped",
                 raisesWarning: false)
         }
     }
 
     func handle(_ event: GossipProtocol.Event) {
         guard !isStopped else { return }
-        // The registry supplies seeds to an isolated node. Gossiping now would take the name back from the node that is
-        // being probed.
+        // Ignore join requests, such as those triggered by Redis discovery, while another node holds this node's name.
+        // Gossiping now would take the name back from that node.
         if case .join = event, isJoinDeferred, node.views.replacement != nil { return }
         var effects: [GossipProtocol.Effect] = []
         machine.handle(event, at: node.now, into: &effects)
         for effect in effects { perform(effect) }
-        setAlarm()
+        setAlarmForNextDeadline()
     }
 
-    private func setAlarm() {
+    private func setAlarmForNextDeadline() {
         let due = machine.nextDeadline
         alarm.set(for: due, after: due - node.now) { [self] in onLoop { $0.handle(.tick) } }
     }
@@ -175,15 +177,15 @@ actor GossipActor {
             node.components.slots.onLoop { $0.recordLoad(load, of: id) }
             if load.isDraining {
                 version += 1
-                node.fence.handleStoppedProcesses([id])
+                node.fence.endFencingDelays(ofStoppedProcesses: [id])
             }
-            if let profile = machine.member(id.name)?.profile {
-                node.views.handleViewNumber(viewNumber, from: id.name, address: profile.peer)
+            if let profile = machine.member(named: id.name)?.profile {
+                node.views.handleAdvertisedViewNumber(viewNumber, from: id.name, address: profile.peer)
             }
         case .pushPull(let id):
-            startPushPull(id)
+            exchangeMemberLists(with: id)
         case .probeAcknowledged(let id, let duration):
-            node.links.roundTripTimes.record(duration, to: id.name)
+            node.links.roundTripTimes.recordRoundTrip(duration, to: id.name)
         case .declaredDead(let accuser):
             node.logger.warning("another node declared this node dead", metadata: ["by": "\(accuser)"])
             node.views.rejoinWithNewGeneration()
@@ -191,20 +193,22 @@ actor GossipActor {
             node.logger.warning(
                 "the system clock moved backward: a previous process of this node has a later start time",
                 metadata: ["earlier": "\(former)"])
-            // The earlier process may only be partitioned. It would then rejoin with the next generation, so skip ahead
-            // to avoid a duplicate.
+            // The previous process may still be alive behind a partition, and would rejoin with its next generation
+            // number. Skip several numbers, so that the two processes never share one.
             node.views.rejoinWithNewGeneration(above: Generation(former.generation.rawValue + Limits.generationLead))
         case .nameTaken(let other):
             let address = node.view?.member(other)?.profile.peer
             node.views.stopAsReplaced(by: other, at: address)
         case .left:
-            finishLeaving()
+            resumeLeaveWaiters()
         }
     }
 
-    private func startPushPull(_ id: NodeID) {
+    private func exchangeMemberLists(with id: NodeID) {
         node.rpc.call(.pushPull, allMemberRecords(), at: id, within: .seconds(5)) { [self] result in
-            guard let records = node.valueOrLog(result, at: .request, "the member list will be synchronized later")
+            guard
+                let records = node.valueOrLogError(
+                    result, at: .request, effect: "the member list will be synchronized later")
             else {
                 return
             }
@@ -213,14 +217,14 @@ actor GossipActor {
     }
 
     /// Merges a peer's member list and returns this node's list.
-    func handlePushPull(_ records: [MemberRecord], from id: NodeID) -> [MemberRecord] {
+    func mergeAndReturnMemberList(_ records: [MemberRecord], from id: NodeID) -> [MemberRecord] {
         handle(.merge(records, from: id))
         return allMemberRecords()
     }
 
     /// Returns all member records. This node's own record is stamped with the current time, even if it has not changed.
     private func allMemberRecords() -> [MemberRecord] {
-        var records = machine.fullState()
+        var records = machine.membersForPushPull()
         if let own = records.firstIndex(where: { $0.id == machine.myself }) { records[own].reportedAt = node.now }
         return records
     }
@@ -229,11 +233,11 @@ actor GossipActor {
 extension Limits {
     /// The maximum number of members from the last view that a starting node contacts in addition to its seeds.
     static let contacts = 32
-    /// How long a node waits for the registry or a voter before it joins through its contacts anyway.
+    /// How long a starting node waits for a response from Redis or a voter before it joins the cluster anyway.
     static let deferredJoinTimeout = Duration.seconds(2)
-    /// The number of generations to skip, so that another process with this node's name can rejoin that often without
-    /// reaching this node's generation.
+    /// The number of generations that a node skips when an earlier process with its name may still be alive. That
+    /// process can then rejoin several times without reaching the same generation.
     static let generationLead: UInt64 = 16
-    /// How long a node of another cluster is reported after its last message.
+    /// How long a node of another cluster appears in warnings after its last message.
     static let foreignNodeRetention = Duration.seconds(60)
 }

@@ -24,8 +24,8 @@ extension Address {
 extension NodeContext {
     /// The index of this node in `seeds`, or nil if it is not a seed.
     ///
-    /// A name may resolve to a local-only address. For example, Debian's /etc/hosts maps the machine's own name to
-    /// 127.0.1.1.
+    /// A seed's host name also matches if it resolves to a local address with this node's port. For example, Debian's
+    /// /etc/hosts maps the machine's own name to 127.0.1.1.
     private var ownSeedIndex: Int? {
         let (seeds, me) = (seeds, profile.gossip)
         func isLocal(_ address: Address) -> Bool {
@@ -45,7 +45,7 @@ extension NodeContext {
         return addresses.allSatisfy { $0.hasIPv6Host != me.hasIPv6Host || $0.host >= me.host }
     }
 
-    /// The other seeds at whose addresses there is no live member. Must be read on the event loop.
+    /// The seeds, other than this node, that gossip does not report as live members. Must be read on the event loop.
     var missingSeeds: [Seed] {
         let living = Set(
             components.membership.onLoop { $0.members }.filter(\.state.isLiving).map(\.profile.gossip))

@@ -6,47 +6,51 @@ import ApusWire
 extension Call {
     /// Returns a node's history segments and annotations for a time range.
     static var historySegments: Call<HistoryQuery, HistoryInventory> {
-        .init(.historyInventory, from: .members, .packed(), .packed(), deferredIn: \.history) {
+        .init(.historyInventory, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
             recorder, query, _, reply in
             recorder.runJob(
-                in: .history, omittedDataEffect, { try recorder.store.withLock { try $0.inventory(for: query) } },
-                done: reply)
+                in: .history, failureEffect: omittedDataEffect,
+                { try recorder.store.withLock { try $0.inventory(for: query) } },
+                completion: reply)
         }
     }
 
     /// Returns the part of a history segment that follows the bytes that the caller already has.
     static var historySegmentPart: Call<HistorySegmentFile, HistorySegmentChunk> {
-        .init(.historyChunk, from: .members, .packed(), .packed(), deferredIn: \.history) { recorder, file, _, reply in
+        .init(.historyChunk, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
+            recorder, file, _, reply in
             recorder.runJob(
-                in: .history, omittedDataEffect, { try recorder.store.withLock { try $0.readChunk(after: file) } },
-                done: reply)
+                in: .history, failureEffect: omittedDataEffect,
+                { try recorder.store.withLock { try $0.readChunk(following: file) } },
+                completion: reply)
         }
     }
 
     static var historySums: Call<HistoryAggregateRequest, HistoryAggregate> {
-        .init(.historyAggregate, from: .members, .packed(), .packed(), deferredIn: \.history) {
+        .init(.historyAggregate, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
             recorder, share, _, reply in
             let running = recorder.currentRow()
             recorder.runJob(
-                in: .history, omittedDataEffect,
+                in: .history, failureEffect: omittedDataEffect,
                 { try recorder.store.withLock { try $0.aggregate(for: share, currentRow: running) } },
-                done: reply)
+                completion: reply)
         }
     }
 
     static var archivedTasks: Call<ArchiveQuery, ArchivePage> {
-        .init(.searchArchive, from: .members, .packed(), .packed(), deferredIn: \.history) {
+        .init(.searchArchive, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
             recorder, query, _, reply in
-            recorder.searchArchive({ try $0.readPage(query) }, done: reply)
+            recorder.searchArchive({ try $0.readPage(matching: query) }, completion: reply)
         }
     }
 
-    /// Returns which of the given runs a node hides from the archive or, for a purge, makes the node hide them.
+    /// Queries or extends the set of task runs that a node omits from archive searches. A query returns the given runs
+    /// that are hidden, and a purge hides the given runs.
     static var hiddenRuns: Call<HiddenRunsRequest, HiddenRuns> {
-        .init(.hidden, from: .members, .hiddenRunsRequest, .packed(), deferredIn: \.history) {
+        .init(.hidden, from: .members, .hiddenRunsRequest, .packableCodec(), deferredIn: \.history) {
             recorder, hiddenRunsRequest, _, reply in
             guard hiddenRunsRequest.isPurge else {
-                return recorder.searchArchive({ try $0.hiddenRuns(among: hiddenRunsRequest.runs) }, done: reply)
+                return recorder.searchArchive({ try $0.hiddenRuns(among: hiddenRunsRequest.runs) }, completion: reply)
             }
             var batch = ArchiveBatch()
             batch.hidden = hiddenRunsRequest.runs
@@ -67,24 +71,26 @@ struct HiddenRunsRequest: Sendable {
 extension HistoryRecorder {
     /// Runs an archive search after all buffered archive entries have been written.
     fileprivate func searchArchive<Value: Sendable>(
-        _ job: @escaping @Sendable (ArchiveSearch) throws -> Value, done: @escaping @Sendable (Value?) -> Void
+        _ job: @escaping @Sendable (ArchiveSearch) throws -> Value, completion: @escaping @Sendable (Value?) -> Void
     ) {
         flushArchive()
-        runJob(in: .writing, omittedDataEffect, {}) { [self] _ in
-            runJob(in: .searching, omittedDataEffect, { [search] in try job(search) }, done: done)
+        runJob(in: .writing, failureEffect: omittedDataEffect, {}) { [self] _ in
+            runJob(
+                in: .searching, failureEffect: omittedDataEffect, { [search] in try job(search) },
+                completion: completion)
         }
     }
 }
 
 extension Codec {
-    fileprivate static func packed<Packed: Packable>() -> Codec<Packed> {
+    fileprivate static func packableCodec<Packed: Packable>() -> Codec<Packed> {
         .init(
             { $0.writeByteString($1.packed) },
             { try Packed(packed: try $0.readByteString(upTo: Limits.frameBytes, "past")) })
     }
 
     fileprivate static var hiddenRunsRequest: Codec<HiddenRunsRequest> {
-        let runs: Codec<HiddenRuns> = .packed()
+        let runs: Codec<HiddenRuns> = .packableCodec()
         return .init(
             { writer, hiddenRunsRequest in
                 runs.write(&writer, hiddenRunsRequest.runs)

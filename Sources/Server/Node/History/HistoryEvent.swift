@@ -6,9 +6,9 @@ import ApusTaskLedger
 struct HistoryEvent: Sendable {
     enum Kind: Sendable {
         case accepted
-        /// An attempt started. `wait` is nil if it is unknown how long the task was ready.
+        /// An attempt started. `wait` is how long the task was ready before it started, or nil if that is unknown.
         case started(wait: Duration?)
-        /// An attempt ended. `run` is nil if the attempt was interrupted or its start time is unknown.
+        /// An attempt ended. `run` is its run time, or nil if the attempt was interrupted or its start time is unknown.
         case attemptEnded(TaskMeter.AttemptEnd, run: Duration?, TaskFailure?)
         case ended(TaskStatus)
     }

@@ -14,7 +14,7 @@ package struct HistoryPlatform: Sendable {
     }
 
     let directory: any HistoryDirectory
-    /// Runs a job in a lane, off the event loop.
+    /// Runs a job on the given serial queue, off the event loop.
     let run: @Sendable (Lane, @escaping @Sendable () -> Void) -> Void
 
     package init(
@@ -24,11 +24,13 @@ package struct HistoryPlatform: Sendable {
         self.run = run
     }
 
-    /// Uses the subdirectory `past` of the data directory, with dedicated threads so that libuv's thread pool stays
-    /// free for the journal.
-    init(in data: String) {
+    /// Creates a platform that stores its files in the subdirectory `past` of the data directory. File access uses
+    /// dedicated threads, so that libuv's thread pool stays free for the journal.
+    init(dataDirectory: String) {
         let queues = Lane.allCases.map { DispatchQueue(label: "apus.past.\($0)", qos: .utility) }
-        self.init(directory: DiskHistoryDirectory(path: data + "/past")) { queues[$0.rawValue].async(execute: $1) }
+        self.init(directory: DiskHistoryDirectory(path: dataDirectory + "/past")) {
+            queues[$0.rawValue].async(execute: $1)
+        }
     }
 }
 
@@ -47,14 +49,16 @@ private struct DiskHistoryDirectory: HistoryDirectory {
         return sizes
     }
 
-    func read(_ name: String, from offset: Int, count: Int) throws -> [UInt8]? {
-        guard let file = try performSystemCall("read", name, { open($0, O_RDONLY | O_CLOEXEC) }) else { return nil }
+    func readFile(named name: String, from offset: Int, count: Int) throws -> [UInt8]? {
+        guard
+            let file = try performSystemCall(operationName: "read", fileName: name, { open($0, O_RDONLY | O_CLOEXEC) })
+        else { return nil }
         defer { close(file) }
         let length = max(0, min(count, Int(lseek(file, 0, SEEK_END)) - offset))
         return try [UInt8](unsafeUninitializedCapacity: length) { buffer, filled in
             while filled < length {
                 let start = filled
-                let got = try performSystemCall("read", name) { _ in
+                let got = try performSystemCall(operationName: "read", fileName: name) { _ in
                     pread(file, buffer.baseAddress?.advanced(by: start), length - start, offset + start)
                 }
                 guard let got, got > 0 else { return }
@@ -63,14 +67,16 @@ private struct DiskHistoryDirectory: HistoryDirectory {
         }
     }
 
-    func append(_ bytes: [UInt8], to name: String) throws {
+    func append(_ bytes: [UInt8], toFile name: String) throws {
         func openForAppend() throws -> Int32? {
-            try performSystemCall("write", name) { open($0, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0o600) }
+            try performSystemCall(operationName: "write", fileName: name) {
+                open($0, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0o600)
+            }
         }
         var found = try openForAppend()
         if found == nil {
-            // Ignore the result: another lane may have just created the directory, and opening the file reports any
-            // real error.
+            // Ignore the result of `mkdir`: another thread may have just created the directory, and opening the file
+            // reports any real error.
             mkdir(path, 0o700)
             found = try openForAppend()
         }
@@ -78,7 +84,7 @@ private struct DiskHistoryDirectory: HistoryDirectory {
         defer { close(file) }
         var written = 0
         while written < bytes.count {
-            let more = try performSystemCall("write", name) { _ in
+            let more = try performSystemCall(operationName: "write", fileName: name) { _ in
                 bytes[written...].withUnsafeBytes { write(file, $0.baseAddress, $0.count) }
             }
             guard let more, more > 0 else { throw SystemError(operation: "write \(path)/\(name)", code: EIO) }
@@ -86,14 +92,18 @@ private struct DiskHistoryDirectory: HistoryDirectory {
         }
     }
 
-    func rename(_ name: String, to new: String) throws {
-        _ = try performSystemCall("rename", name) { Glibc.rename($0, "\(path)/\(new)") }
+    func renameFile(_ name: String, to newName: String) throws {
+        _ = try performSystemCall(operationName: "rename", fileName: name) { Glibc.rename($0, "\(path)/\(newName)") }
     }
 
-    func remove(_ name: String) throws { _ = try performSystemCall("remove", name) { unlink($0) } }
+    func removeFile(named name: String) throws {
+        _ = try performSystemCall(operationName: "remove", fileName: name) { unlink($0) }
+    }
 
     /// Runs a system call on a file and retries it after `EINTR`. Returns nil if the file does not exist.
-    private func performSystemCall<Value: SignedInteger>(_ operation: String, _ name: String, _ body: (String) -> Value)
+    private func performSystemCall<Value: SignedInteger>(
+        operationName operation: String, fileName name: String, _ body: (String) -> Value
+    )
         throws -> Value?
     {
         let file = "\(path)/\(name)"

@@ -33,26 +33,27 @@ final class HistoryRecorder: @unchecked Sendable {
     private let writer: Mutex<ArchiveWriter>
     private let platform: HistoryPlatform
 
-    private var uncommitted: [LedgerID: Deque<Uncommitted>] = [:]  // Bound: `Limits.uncommittedEntries` per ledger.
-    /// Whether dead letters that are removed now count as purged, and are therefore hidden in the archive.
+    private var uncommitted: [LedgerID: Deque<Uncommitted>] = [:]  // Bound: at most `Limits.uncommittedEntries` per ledger.
+    /// Whether a purge of dead letters is in progress. Tasks that are removed while this is true are also hidden from
+    /// the archive.
     var isPurging = false
     /// The history row of the current minute.
     private var row: HistoryRow
     private var archiveBatch = ArchiveBatch()
-    /// The number of queued jobs in each lane.
+    /// The number of queued file jobs, indexed by the raw value of `HistoryPlatform.Lane`.
     private var pendingJobs = [Int](repeating: 0, count: HistoryPlatform.Lane.allCases.count)
     private var minuteTimer: (any ScheduledAction)?
     private var archiveFlushTimer: (any ScheduledAction)?
     private(set) var isStopped = false
     private(set) var types = TypeSeries()
-    /// The worker versions that were annotated in this minute. Accessed from any thread.
-    private let versions = Mutex<Set<[String]>>([])  // Bound: `Limits.historyAnnotations`.
+    /// The worker versions for which a deploy annotation was added in the current minute. Accessed from any thread.
+    private let versions = Mutex<Set<[String]>>([])  // Bound: at most `Limits.historyAnnotations` entries.
     var replication = ReplicationState()
 
     /// Creates the recorder.
     ///
-    /// - Parameter recovered: The replicas recovered from the journal. The previous process did not archive their
-    ///   uncommitted entries.
+    /// - Parameter recovered: The replicas recovered from the journal. Their uncommitted entries are archived once they
+    ///   commit, because the previous process did not archive them.
     init(_ node: NodeContext, on platform: HistoryPlatform, recovered: [LedgerCopy]) {
         self.node = node
         self.platform = platform
@@ -73,10 +74,10 @@ final class HistoryRecorder: @unchecked Sendable {
         writeArchive(ArchiveBatch())
     }
 
-    /// Writes all buffered data, and returns once the operating system has it.
+    /// Writes all buffered data and stops recording. Returns once the writes have reached the operating system.
     func close(on _: isolated NodeLoop) async {
         guard !isStopped else { return }
-        writeRow()
+        writeRowAndStartNext()
         flushArchive()
         isStopped = true
         minuteTimer?.cancel()
@@ -90,15 +91,18 @@ final class HistoryRecorder: @unchecked Sendable {
     /// Buffers the history events and archive entries of a journal record until the record commits.
     ///
     /// - Parameters:
-    ///   - events: The events that the owner counted for the record. Empty on a backup replica.
-    ///   - task: Returns a task's state after the record.
-    func bufferUntilCommitted(_ record: JournalRecord, events: [HistoryEvent] = [], task: (TaskID) -> TaskRecord?) {
+    ///   - events: The events that the ledger's primary counted for the record. Empty on a backup replica.
+    ///   - lookUpTask: Returns a task's state after the record.
+    func bufferUntilCommitted(_ record: JournalRecord, events: [HistoryEvent] = [], lookUpTask: (TaskID) -> TaskRecord?)
+    {
         switch record {
         case .entries(let ledger, .held, let entries, _):
             guard let last = entries.last?.position.sequence else { return }
             var pending = Uncommitted(last: last, events: events)
             if node.configuration.archiveBytes > 0 || isPurging {
-                for entry in entries { addArchiveEntry(for: entry.event, to: &pending.archiveBatch, task) }
+                for entry in entries {
+                    addArchiveEntry(for: entry.event, to: &pending.archiveBatch, lookUpTask: lookUpTask)
+                }
             }
             if !events.isEmpty || !pending.archiveBatch.isEmpty { uncommitted[ledger, default: []].append(pending) }
         case .copyEnds(let ledger, _, _, _, _), .dropped(let ledger): uncommitted[ledger] = nil
@@ -107,25 +111,25 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 
     private func addArchiveEntry(
-        for event: LedgerEvent, to archiveBatch: inout ArchiveBatch, _ task: (TaskID) -> TaskRecord?
+        for event: LedgerEvent, to archiveBatch: inout ArchiveBatch, lookUpTask: (TaskID) -> TaskRecord?
     ) {
         switch event {
         case .completed(let id, _, _, _, _), .failed(let id, _, _, _, _), .cancelled(let id, _), .expired(let id, _),
             .dependencyEnded(let id, _, _, _):
-            if let archivedTask = task(id).flatMap(ArchiveEntry.init) { archiveBatch.add(archivedTask) }
+            if let archivedTask = lookUpTask(id).flatMap(ArchiveEntry.init) { archiveBatch.add(archivedTask) }
         case .retried(let id, let run, _, _, _): archiveBatch.hidden.entries.append(.init(id, upTo: max(run, 1) - 1))
         case .evicted(let id) where isPurging: archiveBatch.hidden.entries.append(.init(id))
         default: break
         }
     }
 
-    /// Applies the buffered data of all committed entries.
+    /// Moves the buffered data of all committed ledger entries into the history and the archive.
     ///
-    /// - Parameter sequence: Returns a ledger's commit position, or nil if the caller does not know it.
-    func applyCommittedEntries(upTo sequence: (LedgerID) -> UInt64?) {
+    /// - Parameter commitSequence: Returns a ledger's last committed sequence number, or nil if it is unknown.
+    func applyCommittedEntries(upTo commitSequence: (LedgerID) -> UInt64?) {
         guard uncommitted.values.contains(where: { !$0.isEmpty }) else { return }
         for ledger in uncommitted.keys.sorted() {
-            if let committed = sequence(ledger) { applyCommittedEntries(of: ledger, upTo: committed) }
+            if let committed = commitSequence(ledger) { applyCommittedEntries(of: ledger, upTo: committed) }
         }
     }
 
@@ -134,8 +138,8 @@ final class HistoryRecorder: @unchecked Sendable {
             uncommitted[ledger]?.removeFirst()
             for event in pending.events { countEvent(event) }
             if !pending.archiveBatch.isEmpty { addToArchive(pending.archiveBatch) }
-            // Ledger entries do not distinguish a purge from an eviction, and former backup replicas have also archived
-            // the task.
+            // Notify all peers of a purge. Backup replicas cannot distinguish a purge from an ordinary eviction, and
+            // former backup replicas may have archived the task as well.
             let purged = pending.archiveBatch.hidden.entries.filter { $0.run == .max }
             if !purged.isEmpty { broadcastPurge(HiddenRuns(purged)) }
         }
@@ -149,7 +153,7 @@ final class HistoryRecorder: @unchecked Sendable {
     // MARK: History
 
     private func countEvent(_ event: HistoryEvent) {
-        row.updateStats(event.subject) { $0.recordEvent(event.kind) }
+        row.updateStats(for: event.subject) { $0.recordEvent(event.kind) }
         guard case .attemptEnded(let end, let run, let failure) = event.kind else { return }
         types.recordAttemptEnd(end, runTime: run, ofType: event.subject.taskType)
         guard let failure else { return }
@@ -165,9 +169,9 @@ final class HistoryRecorder: @unchecked Sendable {
         let remaining =
             HistoryStep.minute.milliseconds - max(0, node.timestamp.milliseconds) % HistoryStep.minute.milliseconds
         minuteTimer = node.scheduler.schedule(after: .milliseconds(remaining)) { [self] in
-            // The timer may fire slightly early.
+            // Check that the minute is really over, because the timer may fire slightly early.
             if HistoryStep.minute.start(of: node.timestamp) != row.at {
-                writeRow(currentRow())
+                writeRowAndStartNext(completedRow: currentRow())
                 versions.withLock { $0 = [] }
                 scheduleReplication()
             }
@@ -178,34 +182,35 @@ final class HistoryRecorder: @unchecked Sendable {
     /// Returns the row of the current minute so far, with the current queue depths.
     func currentRow() -> HistoryRow { node.components.queue.onLoop { [row] in $0.addingQueueDepths(to: row) } }
 
-    /// Writes the current row and starts a new one.
+    /// Writes the current row of the metrics history and starts a new row.
     ///
-    /// - Parameter completeRow: The row of a finished minute, with queue depths. Nil if the minute is not over; the
-    ///   process that finishes it samples the depths.
-    func writeRow(_ completeRow: HistoryRow? = nil) {
-        let written = completeRow ?? row
+    /// - Parameter completedRow: The row of a finished minute, including queue depths. If nil, the current minute is
+    ///   written as it is so far, without queue depths.
+    func writeRowAndStartNext(completedRow: HistoryRow? = nil) {
+        let written = completedRow ?? row
         row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
-        guard completeRow != nil || !written.stats.isEmpty else { return }
+        guard completedRow != nil || !written.stats.isEmpty else { return }
         runWriteJob(in: .history, failureEffect: "one minute of metrics is missing from the history") { [self] in
             try store.withLock { try $0.write(written) }
         }
     }
 
-    func addAnnotations(_ marks: [HistoryAnnotation]) {
+    func addAnnotations(_ annotations: [HistoryAnnotation]) {
         runWriteJob(in: .history, failureEffect: "a deploy or failover is missing from the history") { [self] in
-            try store.withLock { try $0.addAnnotations(marks) }
+            try store.withLock { try $0.addAnnotations(annotations) }
         }
     }
 
     /// Adds a failover annotation. All ledgers taken over from one node in one view count as one failover.
-    func addFailoverAnnotation(from former: NodeName, inView view: UInt64) {
-        // The text is part of the stored key, by which the marks of different nodes and releases are merged.
-        let text = "\(node.name) took over tasks of \(former)"
+    func addFailoverAnnotation(from previousOwner: NodeName, inView view: UInt64) {
+        // Do not change this text. It is part of the stored key, which is used to merge the annotations of different
+        // nodes and releases.
+        let text = "\(node.name) took over tasks of \(previousOwner)"
         addAnnotations([HistoryAnnotation(.failover, key: "\(view) \(text)", text: text, at: node.timestamp)])
     }
 
     /// Adds a deploy annotation for the version of a worker that requests tasks. Callable from any thread.
-    func addDeployAnnotation(workerVersion: String, serving types: [String]) {
+    func addDeployAnnotation(workerVersion: String, taskTypes types: [String]) {
         let key = [workerVersion] + types.prefix(1)
         guard versions.withLock({ $0.count < Limits.historyAnnotations && $0.insert(key).inserted }) else { return }
         let deploy = HistoryAnnotation(
@@ -215,9 +220,9 @@ final class HistoryRecorder: @unchecked Sendable {
 
     // MARK: Archive
 
-    func addToArchive(_ more: ArchiveBatch) {
+    func addToArchive(_ additions: ArchiveBatch) {
         guard node.configuration.archiveBytes > 0 else { return }
-        archiveBatch.add(more)
+        archiveBatch.add(additions)
         if archiveBatch.cost >= Limits.archiveBatchBytes {
             flushArchive()
         } else if archiveFlushTimer == nil {
@@ -237,46 +242,49 @@ final class HistoryRecorder: @unchecked Sendable {
         }
     }
 
-    // MARK: Lanes
+    // MARK: Background file jobs
 
     /// Runs a job that writes files. The job is skipped if the disk is full, because the remaining space is reserved
     /// for the outcomes of running tasks.
     private func runWriteJob(
-        in lane: HistoryPlatform.Lane, failureEffect effect: String, _ job: @escaping @Sendable () throws -> Void
+        in lane: HistoryPlatform.Lane, failureEffect: String, _ job: @escaping @Sendable () throws -> Void
     ) {
         guard !node.ledgerWriter.isFull else {
-            return node.ignore("the disk is full", at: .history, effect, raisesWarning: false)
+            return node.ignore("the disk is full", at: .history, effect: failureEffect, raisesWarning: false)
         }
-        runJob(in: lane, upTo: Limits.pendingHistoryWrites, effect, job) { _ in }  // Dropped: `runJob` has logged the error.
+        runJob(in: lane, maxQueuedJobs: Limits.pendingHistoryWrites, failureEffect: failureEffect, job) { _ in }  // Dropped: the job's error, which `runJob` has logged.
     }
 
-    /// Runs `job` in a lane and calls `done` on the event loop. The value is nil if the job failed or the lane's queue
-    /// is full.
+    /// Runs `job` on a serial background queue, and passes its result to `completion` on the event loop. The result is
+    /// nil if the job threw, the queue is full or the recorder has stopped.
     func runJob<Value: Sendable>(
-        in lane: HistoryPlatform.Lane, upTo limit: Int = Limits.pendingHistoryReads, _ effect: String,
-        _ job: @escaping @Sendable () throws -> Value, done: @escaping @Sendable (Value?) -> Void
+        in lane: HistoryPlatform.Lane, maxQueuedJobs: Int = Limits.pendingHistoryReads, failureEffect: String,
+        _ job: @escaping @Sendable () throws -> Value, completion: @escaping @Sendable (Value?) -> Void
     ) {
-        guard !isStopped else { return done(nil) }
-        guard pendingJobs[lane.rawValue] < limit else {
-            node.ignore("too many history and archive operations are queued on \(node.name)", at: .history, effect)
-            return done(nil)
+        guard !isStopped else { return completion(nil) }
+        guard pendingJobs[lane.rawValue] < maxQueuedJobs else {
+            node.ignore(
+                "too many history and archive operations are queued on \(node.name)", at: .history,
+                effect: failureEffect)
+            return completion(nil)
         }
         pendingJobs[lane.rawValue] += 1
         platform.run(lane) { [self] in
             let result = Result(catching: job)
             node.scheduler.execute { [self] in
                 pendingJobs[lane.rawValue] -= 1
-                done(node.valueOrLog(result, at: .history, effect))
+                completion(node.valueOrLogError(result, at: .history, effect: failureEffect))
             }
         }
     }
 }
 
 extension Limits {
-    /// Archive entries are written once they reach this size or have waited for `archiveFlushDelay`.
+    /// The size in bytes at which buffered archive entries are written without waiting for `archiveFlushDelay`.
     fileprivate static let archiveBatchBytes = 64 << 10
     fileprivate static let archiveFlushDelay = Duration.seconds(1)
-    /// The number of queued jobs in a lane at which further reads, or further writes, are dropped.
+    /// The maximum number of jobs that may be queued for one background thread before further history reads are
+    /// rejected. `pendingHistoryWrites` is the limit for writes.
     static let pendingHistoryReads = 64
     fileprivate static let pendingHistoryWrites = 256
 }

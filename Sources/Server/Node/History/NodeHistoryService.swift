@@ -6,20 +6,20 @@ import ApusService
 struct NodeHistoryService: HistoryService {
     let node: NodeContext
 
-    /// Returns the cluster's metrics history. Collects every node's inventory, and then has each segment summed by
-    /// exactly one node.
+    /// Returns the cluster's metrics history. First lists the history segments on every node, and then assigns each
+    /// segment to exactly one node for aggregation, so that replicated segments count once.
     func metricsHistory(matching query: HistoryQuery) async -> HistoryReport {
         let names = historyNodes
-        let inventories = await callEach(.historySegments, with: names.map { ($0, query) })
+        let inventories = await callEachNode(.historySegments, with: names.map { ($0, query) })
         let shares = HistoryInventory.assignSegments(from: Dictionary(inventories) { first, _ in first }).sorted {
             $0.key < $1.key
         }
-        let responses = await callEach(
+        let responses = await callEachNode(
             .historySums, with: shares.map { ($0.key, HistoryAggregateRequest(query, files: $0.value)) })
         var report = HistoryReport()
         for (_, sums) in responses { report.sums.add(sums) }
         report.annotations = HistoryAnnotations(inventories.flatMap(\.1.annotations.all)).all.filter(query.covers)
-        // A cluster has written no row in its first minute.
+        // Include the current minute, because a cluster has stored no history during its first minute.
         report.availableSince =
             (inventories.compactMap(\.1.knownSince) + [HistoryStep.minute.start(of: node.timestamp)]).min()
         report.grafana = node.configuration.grafana
@@ -27,16 +27,16 @@ struct NodeHistoryService: HistoryService {
         return report
     }
 
-    /// Returns a page of archived tasks from all nodes. A second round removes the tasks that any node hides, because
-    /// the node that stores a task may have missed its purge.
+    /// Returns a page of archived tasks from all nodes. A second round of requests removes the tasks that any node
+    /// knows to be purged or retried, because the node that archived a task may have missed that event.
     func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport {
         let names = historyNodes
-        let pages = await callEach(.archivedTasks, with: names.map { ($0, query) })
+        let pages = await callEachNode(.archivedTasks, with: names.map { ($0, query) })
         var page = ArchivePage(merging: pages.map(\.1), limit: query.limit)
         var responders = pages.map(\.0)
         if !page.tasks.isEmpty {
             let found = HiddenRunsRequest(runs: HiddenRuns(page.tasks.map { .init($0.key.id, upTo: $0.run) }))
-            let responses = await callEach(.hiddenRuns, with: responders.map { ($0, found) })
+            let responses = await callEachNode(.hiddenRuns, with: responders.map { ($0, found) })
             let hidden = Set(responses.flatMap(\.1.entries).map(\.id))
             page.tasks.removeAll { hidden.contains($0.key.id) }
             responders = responses.map(\.0)
@@ -50,7 +50,7 @@ struct NodeHistoryService: HistoryService {
     }
 
     /// Sends each node its request concurrently, and returns the successful responses sorted by node name.
-    private func callEach<Request, Reply>(
+    private func callEachNode<Request, Reply>(
         _ call: Call<Request, Reply>, with requests: [(NodeName, Request)]
     ) async -> [(NodeName, Reply)] {
         await withTaskGroup(of: (NodeName, Reply)?.self) { [node] group in
@@ -58,8 +58,8 @@ struct NodeHistoryService: HistoryService {
                 group.addTask {
                     guard await node.rpc.peerSupports(name) else { return nil }
                     let response = await node.rpc.call(call, request, at: name, within: Limits.historyRequestTimeout)
-                    let reply = node.valueOrLog(
-                        response, at: .request, "a history query omits \(name)")
+                    let reply = node.valueOrLogError(
+                        response, at: .request, effect: "a history query omits \(name)")
                     return reply.map { (name, $0) }
                 }
             }

@@ -25,6 +25,6 @@ extension Codec {
         .init({ $0.writeNodeStatsSample($1) }, { try $0.readNodeStatsSample() })
     }
     static var nodeStatsSamples: Codec<[NodeStatsSample]> {
-        .array(of: .nodeStatsSample, upTo: Limits.statsSamples, "moments")
+        .array(of: .nodeStatsSample, upTo: Limits.statsSamples, fieldName: "moments")
     }
 }

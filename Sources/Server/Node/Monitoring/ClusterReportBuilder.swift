@@ -17,14 +17,16 @@ struct ClusterReportBuilder: Sendable {
         var found: [String: QueueSummary] = [:]
         for name in ["default"] + settings.queues.map(\.name) {
             found[name] = QueueSummary(
-                name: name, depth: [:], oldestAge: nil, settings: settings.queue(name), missing: statuses.missing)
+                name: name, depth: [:], oldestAge: nil, settings: settings.queueSettings(named: name),
+                missing: statuses.missing)
         }
         for status in statuses.responses.values {
             for queue in status.queues {
                 var summary =
                     found[queue.name]
                     ?? QueueSummary(
-                        name: queue.name, depth: [:], oldestAge: nil, settings: settings.queue(queue.name),
+                        name: queue.name, depth: [:], oldestAge: nil,
+                        settings: settings.queueSettings(named: queue.name),
                         missing: statuses.missing)
                 for (value, count) in zip(TaskStatus.allCases, queue.counts) where count > 0 {
                     summary.depth[value, default: 0] += Int(clamping: count)
@@ -62,13 +64,13 @@ struct ClusterReportBuilder: Sendable {
             ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term)
         }
         let losses = (view?.losses ?? []).map { loss in
-            // The task count was lost together with the ledger's replicas.
+            // The number of lost tasks is unknown, because only the ledger's lost replicas knew it.
             ClusterReport.Loss(ledger: loss.ledger, primary: loss.primary, view: loss.view, tasks: nil)
         }
         let members =
             (statuses.members.map { self.memberReport(for: $0, from: statuses) } + absentMembers(from: statuses)).sorted
         { $0.name < $1.name }
-        let warnings = await warningBuilder.clusterWarnings(statuses, ledgers, members)
+        let warnings = await warningBuilder.clusterWarnings(statuses: statuses, ledgers: ledgers, members: members)
         var report = ClusterReport(
             name: node.configuration.cluster, id: view?.cluster, respondingNode: node.name,
             viewNumber: view?.number ?? 0,
@@ -125,7 +127,7 @@ struct ClusterReportBuilder: Sendable {
             dataAge: status != nil ? .zero : record.reportedAt.map { now - $0 } ?? (now - record.since), status: status)
     }
 
-    /// Returns the cluster's lifetime task counts, or nil if an owner runs an older version.
+    /// Returns the cluster's lifetime task counts. Nil if this node has no view or any node runs an older version.
     private func taskTotals(from statuses: NodeStatuses) -> ClusterTaskTotals? {
         guard let view = statuses.view, statuses.responses.values.allSatisfy({ $0.waiting != nil }) else { return nil }
         var totals = ClusterTaskTotals(

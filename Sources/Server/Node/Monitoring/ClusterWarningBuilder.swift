@@ -12,34 +12,36 @@ struct ClusterWarningBuilder: Sendable {
     private var healthService: NodeHealthService { NodeHealthService(node: node) }
 
     func clusterWarnings(
-        _ statuses: NodeStatuses, _ ledgers: [ClusterReport.LedgerReport], _ members: [ClusterReport.MemberReport]
+        statuses: NodeStatuses, ledgers: [ClusterReport.LedgerReport], members: [ClusterReport.MemberReport]
     ) async -> [String] {
         guard let view = statuses.view else {
             return [await healthService.notReadyReason()].compactMap(\.self)
                 + (statuses.responses[node.name]?.warnings ?? [])
         }
         let registryWarning = await components.registry.warning
-        let foreignNodes = await foreignNodeWarnings()
+        let foreignNodes = await warningsAboutNodesOfOtherClusters()
         // Deduplicate warnings that several nodes report.
         let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
             .sorted()
-        return nodeWarnings + quorumWarnings(members, view)
-            + unavailableLedgerWarnings(ledgers) + underReplicationWarnings(ledgers, members, view)
+        return nodeWarnings + quorumWarnings(for: members, in: view)
+            + unavailableLedgerWarnings(ledgers) + underReplicationWarnings(for: ledgers, members: members, in: view)
             + fullDiskWarnings(members)
-            + keyCapacityWarnings(statuses) + redisWarnings(statuses, registryWarning) + foreignNodes
+            + idempotencyKeyCapacityWarnings(from: statuses)
+            + redisWarnings(from: statuses, configurationWarning: registryWarning) + foreignNodes
             + members.filter { $0.state == .suspect }.map {
                 "\($0.name) is not responding; it may be down or overloaded"
             }
     }
 
-    /// Nodes up to version 1.2 report a type or a queue without a worker as a warning, which starts with one of these phrases.
+    /// Returns whether a node's warning is about a task type or queue without a worker. Nodes up to version 1.2 report
+    /// these application problems as warnings, which can be recognized only by their first words.
     private static func isApplicationProblem(_ warning: String) -> Bool {
         warning.hasPrefix("tasks of the type \"") || warning.hasPrefix("tasks of the queue \"")
     }
 
     /// Returns a warning for each node that does not accept tasks. Without a quorum, all nodes have the same reason, so
     /// there is only one warning.
-    private func quorumWarnings(_ members: [ClusterReport.MemberReport], _ view: View) -> [String] {
+    private func quorumWarnings(for members: [ClusterReport.MemberReport], in view: View) -> [String] {
         let living = view.voters.count { voter in members.contains { $0.name == voter.name && $0.state == .alive } }
         let localReadiness = members.first { $0.name == node.name }?.status?.readiness
         if living < view.majority {
@@ -62,7 +64,7 @@ struct ClusterWarningBuilder: Sendable {
     }
 
     private func underReplicationWarnings(
-        _ ledgers: [ClusterReport.LedgerReport], _ members: [ClusterReport.MemberReport], _ view: View
+        for ledgers: [ClusterReport.LedgerReport], members: [ClusterReport.MemberReport], in view: View
     ) -> [String] {
         let underReplicated = ledgers.filter { $0.isAvailable && !$0.isFullyReplicated }
         guard !underReplicated.isEmpty else { return [] }
@@ -79,7 +81,7 @@ struct ClusterWarningBuilder: Sendable {
         }
     }
 
-    private func keyCapacityWarnings(_ statuses: NodeStatuses) -> [String] {
+    private func idempotencyKeyCapacityWarnings(from statuses: NodeStatuses) -> [String] {
         statuses.responses.sorted { $0.key < $1.key }.compactMap { name, status in
             guard let keys = status.keys, let share = keys.warningPercent else { return nil }
             return
@@ -89,7 +91,7 @@ struct ClusterWarningBuilder: Sendable {
         }
     }
 
-    private func foreignNodeWarnings() async -> [String] {
+    private func warningsAboutNodesOfOtherClusters() async -> [String] {
         let foreignNodes = await components.membership.foreignNodes
         guard !foreignNodes.isEmpty else { return [] }
         let names = foreignNodes.map { "\($0.name) at \($0.address)" }.joined(separator: ", ")
@@ -99,7 +101,7 @@ struct ClusterWarningBuilder: Sendable {
         ]
     }
 
-    private func redisWarnings(_ statuses: NodeStatuses, _ registryWarning: String?) -> [String] {
+    private func redisWarnings(from statuses: NodeStatuses, configurationWarning registryWarning: String?) -> [String] {
         let disconnected = statuses.responses.filter { $0.value.isRegistryConnected == false }
         guard !disconnected.isEmpty else { return [registryWarning].compactMap(\.self) }
         return Dictionary(grouping: disconnected.keys) { disconnected[$0]?.registryProblem ?? "" }.map {

@@ -11,16 +11,16 @@ import ApusWire
 final class FailoverHistory: @unchecked Sendable {
     private let node: NodeContext
     private var all: [Failover] = []
-    /// Whether any failover has recovered tasks of which none has started yet.
+    /// Whether some failover has recovered tasks but has not started any of them yet.
     private(set) var awaitsFirstStart = false
-    /// Recently lost ledgers, with the time until which a replica of each may still appear.
-    private var recentLosses: [LedgerID: Instant] = [:]  // Bound: `Limits.lostLedgers`.
+    /// Recently lost ledgers, each with the deadline until which a surviving replica may still turn up.
+    private var recentLosses: [LedgerID: Instant] = [:]  // Bound: at most `Limits.lostLedgers` entries.
 
     init(_ node: NodeContext) { self.node = node }
 
     /// Records that this node took over a ledger from `previousOwner`.
     func recordFailover(_ record: TaskOwner.FailoverRecord, from previousOwner: NodeName, in view: View) {
-        func wallClock(_ instant: Instant) -> Timestamp {
+        func wallClockTime(of instant: Instant) -> Timestamp {
             Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - instant).milliseconds)
         }
         node.history.addFailoverAnnotation(from: previousOwner, inView: view.number)
@@ -35,12 +35,12 @@ final class FailoverHistory: @unchecked Sendable {
                 ledger: record.ledger, term: record.term, from: previousOwner, to: node.name, at: node.timestamp,
                 recovered: UInt64(record.recovered),
                 progress: Failover.Progress(
-                    // The kernel closes the connections of a killed process, so the process was alive until its
-                    // connection was lost.
+                    // A lost connection counts as contact. The kernel closes the connections of a killed process, so
+                    // the process was alive until that moment.
                     lastContact: [member?.reportedAt, node.links.lastLinkLossTime(to: previousOwner)].compactMap(\.self)
                         .max()
-                        .map(wallClock),
-                    detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClock($0.since) },
+                        .map(wallClockTime),
+                    detectedAt: member.flatMap { $0.state.isLiving ? nil : wallClockTime(of: $0.since) },
                     interrupted: UInt64(record.interruptedAttempts))))
     }
 
@@ -74,24 +74,25 @@ final class FailoverHistory: @unchecked Sendable {
 
     // MARK: Lost ledgers
 
-    /// Records the ledgers that `view` newly gives up. The metric omits losses from before this process started.
-    func recordLostLedgers(in view: View, after previous: View?) {
-        if let previous {
-            node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previous.losses.contains($0) })
+    /// Records the ledgers that `view` newly declares lost. The metric omits losses from before this process started.
+    func recordLostLedgers(in view: View, after previousView: View?) {
+        if let previousView {
+            node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previousView.losses.contains($0) })
         }
         recentLosses = recentLosses.filter { ledger, _ in view.losses.contains { $0.ledger == ledger } }
-        for loss in view.losses where previous?.losses.contains(loss) != true {
+        for loss in view.losses where previousView?.losses.contains(loss) != true {
             recentLosses[loss.ledger] = node.now + Limits.lostLedgerGrace
         }
     }
 
-    /// Returns whether the task belongs to a ledger that was given up so recently that "not found" may be wrong.
-    func mayBeRecovered(_ task: TaskID) -> Bool {
+    /// Returns whether the task belongs to a ledger that was declared lost only recently. A surviving replica may still
+    /// recover such a task, so reporting "not found" could be wrong.
+    func isTaskInRecentlyLostLedger(_ task: TaskID) -> Bool {
         recentLosses.contains { TaskID.tag(of: $0.key) == task.ledgerTag && node.now < $0.value }
     }
 }
 
 extension Limits {
-    /// How long a node with a replica of a lost ledger has to start offering its tasks.
+    /// How long after a ledger is declared lost a surviving replica is still expected to start recovering its tasks.
     static let lostLedgerGrace = Duration.seconds(15)
 }

@@ -10,10 +10,10 @@ import ApusViews
 final class HealthMonitor: @unchecked Sendable {
     private let node: NodeContext
     /// The kinds of warnings that are currently logged as active.
-    private var loggedKinds: Set<HealthWarning.Kind> = []  // Bound: one entry per kind.
+    private var loggedKinds: Set<HealthWarning.Kind> = []  // Bound: at most one entry per kind of warning.
     private var nextCheck: Instant?
-    /// Warnings injected by the test that checks that every kind reaches operators. The simulator cannot trigger all
-    /// kinds.
+    /// Extra warnings for tests. A test uses them to check that every kind of warning reaches operators, because the
+    /// simulator cannot trigger all kinds.
     var injectedWarnings: [HealthWarning] = []
 
     init(_ node: NodeContext) { self.node = node }
@@ -48,7 +48,7 @@ final class HealthMonitor: @unchecked Sendable {
                 .fullDisk,
                 [node.ledgerWriter.isFull ? "the disk is full, so new tasks are rejected; free up disk space" : nil]
             ),
-            (.slowDisk, [slowDiskWarning]), (.wrongClock, [node.fence.clockSkew.warning(for: node.name)]),
+            (.slowDisk, [slowDiskWarning]), (.wrongClock, [node.fence.clockSkew.skewWarning(forLocalNode: node.name)]),
             (.unreadLog, [node.configuration.logLoss?().warning(for: node.name)]),
             (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
             (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)),
@@ -80,7 +80,8 @@ final class HealthMonitor: @unchecked Sendable {
 
     // MARK: Checks
 
-    /// A warning if disk syncs are slow. They delay every commit of this node, and of the ledgers that it replicates.
+    /// A warning if disk syncs are slow, otherwise nil. Slow syncs delay the commits of every ledger that this node
+    /// owns or replicates.
     private var slowDiskWarning: String? {
         let status = node.ledgerWriter.status
         guard status.averageSyncTime > Limits.slowSync, let last = status.lastSync,
@@ -105,28 +106,32 @@ final class HealthMonitor: @unchecked Sendable {
     }
 
     private var unauthenticatedPeerWarning: String? {
-        node.unauthenticatedPeers.recentActivity(at: node.now).map {
+        node.unauthenticatedPeers.recentActivityDescription(at: node.now).map {
             "\(node.name) \($0); restrict its peer port (--peer) to the nodes of this cluster"
         }
     }
 
-    /// Returns a warning if built-in tasks are waiting in queues that no node serves.
+    /// Returns a warning if tasks of built-in types are waiting in queues that no node serves, otherwise nil.
     private func unservedQueuesWarning(on queue: isolated OwnedQueue) -> String? {
         guard let served = node.queuesServedByNodes else { return nil }
-        let unserved = queue.owner.queuesWithReadyTasks(of: Set(node.components.slots.taskTypes)).subtracting(served)
-            .sorted()
+        let unserved = queue.owner.queuesWithReadyTasks(ofTypes: Set(node.components.slots.taskTypes)).subtracting(
+            served
+        )
+        .sorted()
         guard let first = unserved.first else { return nil }
         return
             "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.formatCount(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "
             + "add the queue to a node's --queues, or start a node without --queues"
     }
 
-    /// Returns a warning for each declared type that has ready tasks and whose first worker is overdue.
+    /// Returns a warning for each declared task type that has ready tasks, but that no worker has served within
+    /// `Limits.firstWorkerGracePeriod` of its declaration.
     private func unservedTypeWarnings(on queue: isolated OwnedQueue) -> [String] {
         let declared = node.components.workerRequests.onLoop { $0.types.all }.filter {
             $0.isDeclared && !$0.isDeleted && node.timestamp - $0.at > Limits.firstWorkerGracePeriod
         }
-        return declared.filter { queue.owner.mayHaveReadyTasks([$0.name]) }.prefix(Limits.typesPerWarning).map { type in
+        return declared.filter { queue.owner.mayHaveReadyTasks(ofTypes: [$0.name]) }.prefix(Limits.typesPerWarning).map
+        { type in
             "no worker has served type \"\(type.name)\" since it was declared \(MessageText.formatDuration(node.timestamp - type.at)) ago; "
                 + "start a worker for it, or cancel its tasks if the name is misspelled"
         }
@@ -134,7 +139,8 @@ final class HealthMonitor: @unchecked Sendable {
 }
 
 extension Limits {
-    /// The interval at which health warnings are logged. Shorter problems are not worth logging.
+    /// The interval at which health warnings are checked and logged. A problem that clears between two checks is not
+    /// logged.
     static let healthWarningInterval = Duration.seconds(10)
     /// How long before its expiry an API token raises a warning.
     fileprivate static let tokenExpiryWarningPeriod = Duration.seconds(14 * 86_400)
@@ -143,6 +149,7 @@ extension Limits {
     fileprivate static let typesPerWarning = 10
     /// The mean sync time above which a disk is reported as slow.
     fileprivate static let slowSync = Duration.milliseconds(200)
-    /// The age after which the last sync no longer indicates the disk's speed.
+    /// The maximum age of the last disk sync for a slow-disk warning. Older measurements no longer indicate the disk's
+    /// speed.
     fileprivate static let slowSyncMaxAge = Duration.seconds(60)
 }

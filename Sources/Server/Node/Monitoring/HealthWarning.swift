@@ -32,14 +32,14 @@ struct HealthWarning: Equatable, Sendable {
         case failedBackup = "failed_backup"
         case repeatedErrors = "repeated_errors"
 
-        /// Whether the node that builds the cluster report writes one combined warning of this kind from the status of
-        /// all nodes.
+        /// Whether the cluster report shows one combined warning of this kind for all nodes, instead of each node's own
+        /// warning.
         var isReportedClusterWide: Bool {
             [.notReady, .fullDisk, .registry].contains(self)
         }
 
-        /// A problem of the application, not of the cluster. It is logged and counted like the others, but clients see it as an
-        /// alert, so that it does not make the cluster `degraded`.
+        /// Whether this kind is a problem of the application rather than of the cluster. Such a warning is logged and
+        /// counted as usual, but clients see it as an alert, so it does not make the cluster `degraded`.
         var isApplicationProblem: Bool {
             [.hangingWorkers, .sharedWorkerName, .unservedType, .unservedQueue].contains(self)
         }

@@ -24,15 +24,15 @@ final class IgnoredErrors: Sendable {
     private struct Entry {
         var count: UInt64 = 0
         var loggedAt: Instant?
-        /// Errors since the last log line.
+        /// The number of errors since the last log line.
         var unlogged = 0
-        /// The latest error that raises a warning: its text, its time, and the start of the current unbroken series of
-        /// errors.
+        /// The text and time of the latest error that can raise a warning, and the time at which the current series of
+        /// such errors began. Nil if there has been none.
         var last: (text: String, at: Instant, since: Instant)?
     }
 
     private let logger: Logger
-    private let entries = Mutex<[Source: Entry]>([:])  // Bound: one entry per source.
+    private let entries = Mutex<[Source: Entry]>([:])  // Bound: at most one entry per `Source`.
 
     init(logger: Logger) { self.logger = logger }
 
@@ -89,26 +89,27 @@ final class IgnoredErrors: Sendable {
 }
 
 extension NodeContext {
-    /// Records a non-fatal error. See `IgnoredErrors`.
-    func ignore(_ reason: String, at source: IgnoredErrors.Source, _ effect: String, raisesWarning: Bool = true) {
+    /// Counts and logs a non-fatal error, subject to a rate limit. `effect` describes the error's consequence for the
+    /// operator.
+    func ignore(_ reason: String, at source: IgnoredErrors.Source, effect: String, raisesWarning: Bool = true) {
         ignored.recordError(reason, at: source, effect: effect, raisesWarning: raisesWarning, now: now)
     }
 
     /// Returns the value of `result`, or records the error as non-fatal and returns nil.
     ///
     /// An unresponsive peer raises no warning here, because the membership and link warnings already cover it.
-    func valueOrLog<Value, Failure>(
-        _ result: Result<Value, Failure>, at source: IgnoredErrors.Source, _ effect: String
+    func valueOrLogError<Value, Failure>(
+        _ result: Result<Value, Failure>, at source: IgnoredErrors.Source, effect: String
     ) -> Value? {
         switch result {
         case .success(let value): return value
         case .failure(let error):
             switch error as? PeerError {
-            case nil: ignore("\(error)", at: source, effect)
-            case .refused(let remoteError)?: ignore(remoteError.reason, at: source, effect)
-            // This node is stopping.
+            case nil: ignore("\(error)", at: source, effect: effect)
+            case .refused(let remoteError)?: ignore(remoteError.reason, at: source, effect: effect)
+            // Record nothing, because requests are expected to fail while this node is stopping.
             case .shutDown?: break
-            case let error?: ignore(error.explanation, at: source, effect, raisesWarning: false)
+            case let error?: ignore(error.explanation, at: source, effect: effect, raisesWarning: false)
             }
             return nil
         }
@@ -116,7 +117,8 @@ extension NodeContext {
 }
 
 extension Limits {
-    /// The minimum time between log lines for one source, and how long `apus status` shows an error.
+    /// The minimum time between log lines for one error source. `apus status` also shows an error for this long after
+    /// it last occurred.
     fileprivate static let ignoredErrorLogInterval = Duration.seconds(60)
     /// How long errors must persist before `apus status` shows them.
     fileprivate static let ignoredErrorWarningDelay = Duration.seconds(10)

@@ -34,8 +34,8 @@ final class LiveStatsRecorder: @unchecked Sendable {
     }
 
     private func recordSample() {
-        let (counters, load) = node.components.queue.onLoop { ($0.owner.counters, $0.loadForMonitoring()) }
-        // The second that has just ended. The extra 100 ms tolerate a timer that fires slightly early.
+        let (counters, load) = node.components.queue.onLoop { ($0.owner.counters, $0.loadDigestForMonitoring()) }
+        // Compute the Unix second that has just ended. Adding 100 ms allows for a timer that fires slightly early.
         let second = (node.timestamp.milliseconds + 100) / 1000 - 1
         defer { previousCounters = counters }
         // If the clock was set back, skip the seconds that already have a sample.
@@ -57,7 +57,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
         let components = node.components
         var stats = NodeLiveStats(node: node.identity, slots: UInt32(node.configuration.slots))
         components.queue.onLoop { queue in
-            stats.load = queue.loadForMonitoring()
+            stats.load = queue.loadDigestForMonitoring()
             let counters = queue.owner.counters
             (stats.accepted, stats.completed, stats.failed) = (counters.accepted, counters.completed, counters.failed)
             stats.deadLetters = UInt64(queue.owner.inspector.deadLetterSummary.count)
@@ -72,7 +72,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
         return stats
     }
 
-    /// Sums the counts for each owner, and sorts the result by owner.
+    /// Sums the task counts for each owner node, and sorts the result by name. A nil owner means this node.
     private func totalsByOwner(_ counts: [(NodeName?, UInt64)]) -> [NodeLiveStats.OwnerCount] {
         var sums: [NodeName: UInt64] = [:]
         for (owner, count) in counts { sums[owner ?? node.name, default: 0] += count }

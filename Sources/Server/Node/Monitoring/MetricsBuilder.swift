@@ -4,7 +4,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Builds this node's metrics. A test compares them with the table in the manual's `Monitoring.md`.
+/// Builds this node's Prometheus metrics. A test checks that they match the table in the manual's `Monitoring.md`.
 struct MetricsBuilder: Sendable {
     let node: NodeContext
     let fullDisks: FullDiskCache
@@ -16,22 +16,26 @@ struct MetricsBuilder: Sendable {
     private func tableMetrics(_ stats: NodeStats) -> [Metric] {
         let tables = (stats.tables + [fullDisks.tableStats(at: node.now)])
             .sorted { $0.name < $1.name }
-        func labeledMetric(_ name: String, _ kind: Metric.Kind, _ help: String, _ value: (TableStats) -> Double)
+        func perTableMetric(name: String, kind: Metric.Kind, help: String, value: (TableStats) -> Double)
             -> Metric
         {
-            .labeledMetric(name, kind, help, by: "table", tables.map { ($0.name, value($0)) })
+            .labeledMetric(name, kind, help, labelName: "table", valuesByLabel: tables.map { ($0.name, value($0)) })
         }
         return [
-            labeledMetric(
-                "apus_table_entries", .gauge, "Current number of entries in each size-limited internal table."
+            perTableMetric(
+                name: "apus_table_entries", kind: .gauge,
+                help: "Current number of entries in each size-limited internal table."
             ) {
                 Double($0.entries)
             },
-            labeledMetric("apus_table_limit", .gauge, "Maximum number of entries in each internal table.") {
+            perTableMetric(
+                name: "apus_table_limit", kind: .gauge, help: "Maximum number of entries in each internal table."
+            ) {
                 Double($0.limit)
             },
-            labeledMetric(
-                "apus_table_dropped_total", .counter, "Entries evicted or rejected because an internal table was full."
+            perTableMetric(
+                name: "apus_table_dropped_total", kind: .counter,
+                help: "Entries evicted or rejected because an internal table was full."
             ) {
                 Double($0.dropped)
             },
@@ -45,14 +49,14 @@ struct MetricsBuilder: Sendable {
     private func queueMetrics(_ stats: NodeStats) -> [Metric] {
         typealias QueueValues = (counted: TaskMeter.Queue, now: NodeStats.Queue)
         let queues: [QueueValues] = zip(stats.counted.tasks.queues, stats.queues).map { ($0, $1) }
-        func metric(
-            _ name: String, _ kind: Metric.Kind, _ help: String, _ value: (QueueValues) -> Metric.Value
+        func perQueueMetric(
+            name: String, kind: Metric.Kind, help: String, value: (QueueValues) -> Metric.Value
         ) -> Metric {
             Metric(name, kind, help, queues.map { Metric.Series([.init("queue", $0.counted.name)], value($0)) })
         }
-        func labeledMetric(
-            _ name: String, _ kind: Metric.Kind, _ help: String, by label: String,
-            _ values: (QueueValues) -> [(String, Double)]
+        func labeledPerQueueMetric(
+            name: String, kind: Metric.Kind, help: String, label: String,
+            values: (QueueValues) -> [(String, Double)]
         ) -> Metric {
             Metric(
                 name, kind, help,
@@ -67,42 +71,61 @@ struct MetricsBuilder: Sendable {
         let metered = Set(queues.map(\.counted.name))
         let waiting = Dictionary(grouping: stats.waiting) { metered.contains($0.queue) ? $0.queue : TaskMeter.other }
         return [
-            metric("apus_tasks_accepted_total", .counter, "Tasks accepted and owned by this node.") {
+            perQueueMetric(
+                name: "apus_tasks_accepted_total", kind: .counter, help: "Tasks accepted and owned by this node."
+            ) {
                 .number(Double($0.counted.accepted))
             },
-            labeledMetric(
-                "apus_tasks_ended_total", .counter, "Finished tasks owned by this node, by final status.", by: "status"
+            labeledPerQueueMetric(
+                name: "apus_tasks_ended_total", kind: .counter,
+                help: "Finished tasks owned by this node, by final status.", label: "status"
             ) { queue in
                 ends.map { ($0.name, Double(queue.counted.ended[Int($0.rawValue)])) }
             },
-            metric("apus_attempts_started_total", .counter, "Attempts started for tasks owned by this node.") {
+            perQueueMetric(
+                name: "apus_attempts_started_total", kind: .counter,
+                help: "Attempts started for tasks owned by this node."
+            ) {
                 .number(Double($0.counted.started))
             },
-            labeledMetric("apus_attempts_ended_total", .counter, "Finished attempts, by result.", by: "result") {
+            labeledPerQueueMetric(
+                name: "apus_attempts_ended_total", kind: .counter, help: "Finished attempts, by result.",
+                label: "result"
+            ) {
                 queue in
                 TaskMeter.AttemptEnd.allCases.map { ($0.name, Double(queue.counted.attempts[$0.rawValue])) }
             },
-            labeledMetric(
-                "apus_tasks", .gauge,
-                "Tasks currently owned by this node, by status. The status `failed` counts dead letters.", by: "status"
+            labeledPerQueueMetric(
+                name: "apus_tasks", kind: .gauge,
+                help: "Tasks currently owned by this node, by status. The status `failed` counts dead letters.",
+                label: "status"
             ) { queue in
                 kept.map { ($0.name, Double(queue.now.depth[Int($0.rawValue)])) }
             },
-            labeledMetric("apus_tasks_waiting", .gauge, "Waiting tasks owned by this node, by reason.", by: "reason") {
+            labeledPerQueueMetric(
+                name: "apus_tasks_waiting", kind: .gauge, help: "Waiting tasks owned by this node, by reason.",
+                label: "reason"
+            ) {
                 queue in
                 let counts = waiting[queue.counted.name]?.countsByReason ?? [:]
                 return WaitReason.allCases.map { ($0.name, Double(counts[$0] ?? 0)) }
             },
-            metric(
-                "apus_queue_oldest_ready_age_seconds", .gauge,
-                "Time that the oldest ready task has been waiting, or 0 if no task is ready."
+            perQueueMetric(
+                name: "apus_queue_oldest_ready_age_seconds", kind: .gauge,
+                help: "Time that the oldest ready task has been waiting, or 0 if no task is ready."
             ) { .number($0.now.oldestAge.secondsValue) },
-            metric("apus_queue_paused", .gauge, "Whether the queue is paused.") { .number($0.now.isPaused ? 1 : 0) },
-            metric("apus_task_wait_seconds", .histogram, "Time from when a task is due until its first attempt starts.")
-            {
+            perQueueMetric(name: "apus_queue_paused", kind: .gauge, help: "Whether the queue is paused.") {
+                .number($0.now.isPaused ? 1 : 0)
+            },
+            perQueueMetric(
+                name: "apus_task_wait_seconds", kind: .histogram,
+                help: "Time from when a task is due until its first attempt starts."
+            ) {
                 .histogram($0.counted.waits)
             },
-            metric("apus_task_run_seconds", .histogram, "Run time of completed and failed attempts.") {
+            perQueueMetric(
+                name: "apus_task_run_seconds", kind: .histogram, help: "Run time of completed and failed attempts."
+            ) {
                 .histogram($0.counted.runs)
             },
         ]
@@ -112,7 +135,7 @@ struct MetricsBuilder: Sendable {
         [
             .labeledMetric(
                 "apus_tasks_refused_total", .counter, "Task submissions that this node rejected, by reason.",
-                by: "reason", node.meters.rejections.map { ($0.rawValue, Double($1)) }),
+                labelName: "reason", valuesByLabel: node.meters.rejections.map { ($0.rawValue, Double($1)) }),
             .counter(
                 "apus_duplicates_discarded_total",
                 "Duplicate attempt results and errors, discarded because the task had already finished.",
@@ -126,8 +149,8 @@ struct MetricsBuilder: Sendable {
                 node.meters.forwarded.total),
             .labeledMetric(
                 "apus_records_dropped_total", .counter, "Results and dead letters evicted early to free capacity.",
-                by: "kind",
-                [
+                labelName: "kind",
+                valuesByLabel: [
                     ("dead_letter", Double(stats.counters.deadLettersEvicted)),
                     ("result", Double(stats.counters.outcomesEvictedEarly)),
                 ]),
@@ -163,8 +186,8 @@ struct MetricsBuilder: Sendable {
         let unavailable = view?.ledgers.count { !$0.isAvailable(in: view) } ?? 0
         return [
             .labeledMetric(
-                "apus_members", .gauge, "Cluster members as seen by this node, by state.", by: "state",
-                memberCountsByState(stats)),
+                "apus_members", .gauge, "Cluster members as seen by this node, by state.", labelName: "state",
+                valuesByLabel: memberCountsByState(stats)),
             .gauge(
                 "apus_view_number", "Version of the cluster configuration (membership and settings) on this node.",
                 Double(view?.number ?? 0)),
@@ -179,7 +202,8 @@ struct MetricsBuilder: Sendable {
             .labeledMetric(
                 "apus_ledgers", .gauge,
                 "Ledgers (task partitions) owned by this node: `whole` if fully replicated, otherwise `short`.",
-                by: "copies", [("whole", Double(fullyReplicated)), ("short", Double(mine.count - fullyReplicated))]),
+                labelName: "copies",
+                valuesByLabel: [("whole", Double(fullyReplicated)), ("short", Double(mine.count - fullyReplicated))]),
             .gauge(
                 "apus_ledgers_unavailable", "Ledgers (task partitions) in the cluster that have no live owner.",
                 unavailable),
@@ -228,8 +252,8 @@ struct MetricsBuilder: Sendable {
             .gauge("apus_journal_bytes", "Size of the journal on disk.", stats.storage.journal.bytesOnDisk),
             .labeledMetric(
                 "apus_work_bytes", .gauge, "Size of the files that tasks have left in the work directory.",
-                by: "folder",
-                (node.platform.workFiles?.sizes.bytes ?? []).map { ($0.directory, Double($0.bytes)) }),
+                labelName: "folder",
+                valuesByLabel: (node.platform.workFiles?.sizes.bytes ?? []).map { ($0.directory, Double($0.bytes)) }),
             .gauge(
                 "apus_certificate_end_timestamp_seconds",
                 "Unix time when the HTTPS certificate expires. Absent without a certificate.",
@@ -252,12 +276,13 @@ struct MetricsBuilder: Sendable {
                 "Estimated Redis memory for this node's results if tasks keep finishing at the last minute's rate.",
                 stats.registry.memoryEstimate),
             .labeledMetric(
-                "apus_ignored_errors_total", .counter, "Non-fatal errors on this node, by component.", by: "place",
-                node.ignored.counts),
+                "apus_ignored_errors_total", .counter, "Non-fatal errors on this node, by component.",
+                labelName: "place",
+                valuesByLabel: node.ignored.counts),
             .labeledMetric(
                 "apus_warnings", .gauge, "Active warnings on this node, by kind. Run `apus status` for details.",
-                by: "kind",
-                HealthWarning.Kind.allCases.map { kind in
+                labelName: "kind",
+                valuesByLabel: HealthWarning.Kind.allCases.map { kind in
                     (kind.rawValue, Double(stats.healthWarnings.count { $0.kind == kind }))
                 }),
             .counter(

@@ -10,7 +10,7 @@ struct NodeHealthService: HealthService {
     func nodeHealth() async -> NodeHealth {
         let members = await components.membership.members
         let queue = components.queue
-        let pending = await queue.loadDigest()
+        let pending = await queue.currentLoadDigest()
         let others = members.filter { $0.state.isLiving && $0.id.name != node.name }
         let unready = await notReadyReason()
         let status: NodeHealth.Status =
@@ -34,7 +34,7 @@ struct NodeHealthService: HealthService {
         let responses = await concurrentMap(names) { [self] name -> RepairStatus? in
             switch await node.rpc.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
             case .success(let repairStatus): return repairStatus
-            // Dropped: older releases do not support this request, and an unresponsive node is not worth waiting for.
+            // Dropped: the RPC error. An older or unresponsive node must not block this node's readiness.
             case .failure: return nil
             }
         }.compactMap(\.self)

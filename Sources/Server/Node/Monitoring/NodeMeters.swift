@@ -11,7 +11,7 @@ final class NodeMeters: Sendable {
         var tasks: TaskMeter
         var errors = ErrorMeter()
         var retries = RetryTracker()
-        /// The number of queue turns. See `OwnedQueue+Turns`.
+        /// The number of scheduling passes that the task queue has run. See `OwnedQueue+Turns`.
         var turns: UInt64 = 0
         var failovers: UInt64 = 0
         var recovered: UInt64 = 0
@@ -33,12 +33,12 @@ final class NodeMeters: Sendable {
         case invalid
     }
 
-    /// Accessed only on the event loop, so no lock is needed.
+    /// The counters that are accessed only on the event loop, and therefore need no lock.
     nonisolated(unsafe) var onLoop: LoopMeters
     let forwarded = Counter()
     private let rejectionCounters = RejectionReason.allCases.map { _ in Counter() }
 
-    init(queues: Int) { onLoop = LoopMeters(tasks: TaskMeter(limit: queues)) }
+    init(maxMeteredQueues: Int) { onLoop = LoopMeters(tasks: TaskMeter(maxMeteredQueues: maxMeteredQueues)) }
 
     var rejections: [(RejectionReason, UInt64)] {
         zip(RejectionReason.allCases, rejectionCounters).map { ($0, $1.total) }

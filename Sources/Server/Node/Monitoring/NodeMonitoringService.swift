@@ -48,7 +48,7 @@ struct NodeMonitoringService: MonitoringService {
         evaluator.types = await typeService.taskTypeReports(from: statuses)
         evaluator.workerList = statuses.workerList
         evaluator.warnings = await reportBuilder.clusterReport(from: statuses).warnings
-        let stalled = await fetchStalledKeys(statuses)
+        let stalled = await fetchStalledOrderingKeys(from: statuses)
         evaluator.stalledKeys = stalled.keys.map { key in
             AlertEvaluator.StalledKeyReport(
                 key: key.head.spec.orderingKey ?? "",
@@ -65,17 +65,19 @@ struct NodeMonitoringService: MonitoringService {
         return AlertReport(alerts: evaluator.alerts, missing: statuses.missing)
     }
 
-    /// Fetches the stalled ordering keys, querying only the nodes that have blocked tasks and understand the request.
-    private func fetchStalledKeys(_ statuses: NodeStatuses) async -> StalledKeys {
+    /// Fetches the ordering keys whose first task has blocked later tasks for a long time. Queries only the nodes that
+    /// have blocked tasks and support the request.
+    private func fetchStalledOrderingKeys(from statuses: NodeStatuses) async -> StalledKeys {
         let owners = statuses.responses.filter { _, status in
             status.featureLevel >= Limits.alertsFeatureLevel && (status.waiting ?? []).contains { $0.reason == .others }
         }
         let replies: [StalledKeys?] = await concurrentMap(owners.keys.sorted()) { [self] owner in
             let reply = await node.rpc.call(.stalledKeys, (), at: owner, within: .seconds(2))
-            return node.valueOrLog(reply, at: .request, "alerts may omit blocked ordering keys on \(owner)")
+            return node.valueOrLogError(
+                reply, at: .request, effect: "alerts may omit blocked ordering keys on \(owner)")
         }
         var stalled = StalledKeys()
-        for case let reply? in replies { stalled.add(reply.keys, total: reply.total) }
+        for case let reply? in replies { stalled.add(reply.keys, totalCount: reply.total) }
         return stalled
     }
 
@@ -85,25 +87,27 @@ struct NodeMonitoringService: MonitoringService {
         let view = node.view
         return ClusterLiveStats(
             at: node.timestamp, cluster: node.configuration.cluster, clusterID: view?.cluster,
-            respondingNode: node.identity, members: self.liveStatsMembers(members, view), viewNumber: view?.number ?? 0,
+            respondingNode: node.identity, members: self.membersForLiveStats(from: members, in: view),
+            viewNumber: view?.number ?? 0,
             voters: view?.voters.map(\.name) ?? [],
             ledgers: (view?.ledgers ?? []).map {
                 ClusterLiveStats.Ledger(id: $0.id, primary: $0.primary.name, backups: $0.backups.map(\.name))
             }, nodes: responses, pausedQueues: Set((view?.settings.queues ?? []).lazy.filter(\.isPaused).map(\.name)))
     }
 
-    func recentSamples(seconds: Int) async -> ClusterSamples {
-        let (responses, missing) = await fanOut.callAllNodes(.samples, UInt64(seconds), within: Limits.statusTimeout)
+    func recentSamples(lastSeconds: Int) async -> ClusterSamples {
+        let (responses, missing) = await fanOut.callAllNodes(
+            .samples, UInt64(lastSeconds), within: Limits.statusTimeout)
         return ClusterSamples(nodes: responses, missing: missing)
     }
 
-    func clientAddresses() async -> [Address] {
+    func memberHTTPAddresses() async -> [Address] {
         let members = await components.membership.members.map(\.profile.http)
         return members + (node.view?.members.map(\.profile.http) ?? [])
     }
 
     /// Returns the members sorted by name, including members of the view that gossip has not reported to this process.
-    private func liveStatsMembers(_ records: [MemberRecord], _ view: View?) -> [ClusterLiveStats.Member] {
+    private func membersForLiveStats(from records: [MemberRecord], in view: View?) -> [ClusterLiveStats.Member] {
         let known = records.map {
             ClusterLiveStats.Member(
                 name: $0.id.name, state: node.memberState(of: $0, in: view), generation: $0.id.generation,
@@ -118,8 +122,8 @@ struct NodeMonitoringService: MonitoringService {
 }
 
 extension NodeContext {
-    /// Returns the state to report for a member. A dead member is reported as `left` once it needs no more attention:
-    /// other nodes have taken over its work, and it has not returned.
+    /// Returns the state to report for a member. A dead member is reported as `left` once it is out of the view and is
+    /// no longer expected to return.
     func memberState(of record: MemberRecord, in view: View?) -> ClusterReport.MemberState {
         switch record.state {
         case .alive: view?.member(record.id) != nil ? .alive : .joining
@@ -136,14 +140,15 @@ extension NodeContext {
 }
 
 extension Limits {
-    /// The longer timeout for scaling reports. Autoscalers cannot use a report with missing nodes, and wait 3 s or more
-    /// for a response.
+    /// How long a scaling report waits for each node's status. This is longer than for other reports, because
+    /// autoscalers cannot use a report with missing nodes, and their own timeouts are 3 s or more.
     fileprivate static let scalingStatusTimeout = Duration.seconds(2)
     /// The maximum number of failing task types whose errors are fetched for one alert report.
     fileprivate static let explainedTypes = 5
     /// How long a live statistics request waits for each node. The timeout is short because the next request follows
     /// soon.
     static let liveStatsTimeout = Duration.milliseconds(200)
-    /// How long a dead node is expected to return. Restarting a node or replacing its machine takes less time.
+    /// How long after its death a node is still expected to return. A restart or a machine replacement normally takes
+    /// less time.
     static let deadNodeGracePeriod = Duration.seconds(600)
 }

@@ -35,7 +35,7 @@ struct NodeStats: Sendable {
     }
 
     struct Registry: Sendable {
-        /// Nil if no registry is configured.
+        /// Whether the registry is connected. Nil if no registry is configured.
         var isConnected: Bool?
         var unwrittenResults: Int
         /// The estimated size in bytes of the outcomes that this node has stored in the registry.
@@ -55,7 +55,7 @@ struct NodeStats: Sendable {
     var cluster: Cluster
     var storage: Storage
     var registry: Registry
-    /// The number of schedules on this node that missed their last firing.
+    /// The number of schedules on this node that missed their most recent run.
     var lateSchedules: Int
     var healthWarnings: [HealthWarning]
     var workers: WorkerStats
@@ -66,7 +66,7 @@ struct NodeStats: Sendable {
 extension OwnedQueue {
     func nodeStats() -> NodeStats {
         let components = node.components
-        let (queues, together) = meteredQueueStats()
+        let (queues, together) = queueStatsForMetrics()
         return NodeStats(
             counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together,
             tables: TableReport(of: self).tables,
@@ -90,24 +90,25 @@ extension OwnedQueue {
             workers: workerStats, waiting: owner.waitingTaskCounts(), backups: BackupHealth.forLocalSchedules(on: self))
     }
 
-    /// Returns the state of each metered queue, and the number of queues that share the entry `other`.
+    /// Returns the state of each queue that has its own metrics, and the number of queues that share the metrics entry
+    /// `other`.
     ///
-    /// The shared entry counts as paused if all of its queues with ready tasks are paused. Its age ignores paused
+    /// The entry `other` counts as paused if all of its queues with ready tasks are paused. Its age ignores paused
     /// queues, so that a paused queue does not look stuck.
-    private func meteredQueueStats() -> (queues: [NodeStats.Queue], together: Int) {
+    private func queueStatsForMetrics() -> (queues: [NodeStats.Queue], together: Int) {
         let settings = view?.settings.queues ?? []
         let paused = Set(settings.lazy.filter(\.isPaused).map(\.name))
         var queues: [NodeStats.Queue] = []
         var ready = (paused: 0, others: 0)
         var together: Set<String> = []
         node.meters.onLoop.tasks.advance(to: node.now)
-        func updateQueueStats(at index: Int, _ update: (inout NodeStats.Queue) -> Void) {
+        func updateQueueStats(at index: Int, _ mutate: (inout NodeStats.Queue) -> Void) {
             while queues.count <= index { queues.append(NodeStats.Queue()) }
-            update(&queues[index])
+            mutate(&queues[index])
         }
         for ledger in owner.ownedLedgers {
             for (name, counts) in owner.ledgerCopy(of: ledger)?.state.queues.statusCounts ?? [:] {
-                let index = node.meters.onLoop.tasks.queueIndex(of: name, isUsed: counts.contains { $0 > 0 })
+                let index = node.meters.onLoop.tasks.counterIndex(ofQueue: name, hasTasks: counts.contains { $0 > 0 })
                 if index == 0, together.count < Limits.queuesSampledForAge { together.insert(name) }
                 updateQueueStats(at: index) { queue in
                     for (status, count) in counts.enumerated() { queue.depth[status] += count }
@@ -119,26 +120,27 @@ extension OwnedQueue {
                         continue
                     }
                     ready.others += 1
-                    // A sample is enough to show a backlog, and there could be a million queues.
+                    // Measure the age for only a sample of the queues. A sample is enough to show a backlog, and there
+                    // could be a million queues.
                     guard ready.others <= Limits.queuesSampledForAge else { continue }
                 }
                 let age = owner.oldestReadyTaskAge(inQueue: name, at: node.now) ?? .zero
                 updateQueueStats(at: index) { $0.oldestAge = max($0.oldestAge, age) }
             }
         }
-        // Add configured queues that have no tasks yet. This comes last, because a queue with tasks may have evicted an
-        // idle one.
+        // Add configured queues that have no tasks yet. Do this last, because the loop above may reassign an idle
+        // queue's counters to a queue with tasks.
         for queue in settings {
-            let index = node.meters.onLoop.tasks.queueIndex(of: queue.name, isUsed: false)
+            let index = node.meters.onLoop.tasks.counterIndex(ofQueue: queue.name, hasTasks: false)
             if index > 0 { updateQueueStats(at: index) { $0.isPaused = queue.isPaused } }
         }
         updateQueueStats(at: 0) { $0.isPaused = ready.paused > 0 && ready.others == 0 }
-        updateQueueStats(at: node.meters.onLoop.tasks.queues.count - 1) { _ in }  // Dropped: no error; pads the array.
+        updateQueueStats(at: node.meters.onLoop.tasks.queues.count - 1) { _ in }  // Dropped: no error; this only pads the array.
         return (queues, together.count)
     }
 }
 
 extension Limits {
-    /// The maximum number of queues without their own metrics whose oldest task is examined.
+    /// The maximum number of queues that are examined to find the oldest task age for the shared metrics label `other`.
     static let queuesSampledForAge = 1000
 }

@@ -7,7 +7,7 @@ import ApusWire
 /// The statuses that all nodes returned for one request (`ClusterFanOut.collectStatuses`), with this node's view and
 /// gossip records at that time.
 struct NodeStatuses: Sendable {
-    var responses: [NodeName: NodeStatus]  // Bound: one entry per member.
+    var responses: [NodeName: NodeStatus]  // Bound: at most one entry per member.
     /// The nodes that did not respond, and the primaries of unavailable ledgers.
     var missing: [NodeName]
     var view: View?
@@ -82,8 +82,9 @@ struct NodeStatuses: Sendable {
 }
 
 extension WorkerSnapshot {
-    /// Returns whether two snapshots from different nodes belong to separate processes: requests are waiting at both
-    /// nodes, and either their metadata differs or they have overlapped for longer than a worker needs to switch nodes.
+    /// Returns whether two snapshots with the same worker name, taken at different nodes, belong to separate processes.
+    /// Both must have a poll open. In addition, their process details must differ, or the polls must have overlapped
+    /// for longer than one worker needs to switch nodes.
     fileprivate func isDistinctProcess(from other: WorkerSnapshot) -> Bool {
         guard let pollingFor, let others = other.pollingFor else { return false }
         return info.isDifferentProcess(from: other.info) || min(pollingFor, others) > Limits.workerNodeSwitchTime

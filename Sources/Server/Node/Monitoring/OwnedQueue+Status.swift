@@ -8,7 +8,7 @@ import ApusWire
 
 /// Summarizes the owned tasks and the node for gossip, status reports and the metrics history.
 extension OwnedQueue {
-    func loadDigest() -> LoadDigest {
+    func currentLoadDigest() -> LoadDigest {
         LoadDigest(
             ready: UInt32(clamping: owner.readyCount), unfinished: UInt32(clamping: owner.unfinishedCount),
             headPriority: owner.bestPriority?.rawValue ?? 0, isDraining: isDraining,
@@ -16,12 +16,13 @@ extension OwnedQueue {
             oldestAge: UInt32(clamping: owner.nextReadyTaskWaitTime(at: node.now).milliseconds / 100))
     }
 
-    func status() -> NodeStatus {
+    func currentNodeStatus() -> NodeStatus {
         let slots = node.components.slots
         let running = slots.onLoop { $0.running }
         let turns = node.platform.turns()
         var status = NodeStatus(
-            node: node.identity, viewNumber: view?.number ?? 0, viewDigest: view?.digest ?? 0, load: loadDigest(),
+            node: node.identity, viewNumber: view?.number ?? 0, viewDigest: view?.digest ?? 0,
+            load: currentLoadDigest(),
             slotCount: UInt32(node.configuration.slots),
             busy: running.map { run in
                 NodeStatus.Slot(
@@ -36,7 +37,7 @@ extension OwnedQueue {
                 NodeStatus.Queue(
                     name: depth.queue, counts: depth.counts.map { UInt64(max(0, $0)) },
                     oldestAge: owner.oldestReadyTaskAge(inQueue: depth.queue, at: node.now),
-                    statistics: owner.statistics(of: depth.queue, at: node.now))
+                    statistics: owner.statistics(ofQueue: depth.queue, at: node.now))
             }, failovers: failoverReports, disk: diskStatus, readiness: readiness, deadLetters: deadLetterStats,
             retention: NodeStatus.Retention(
                 outcomes: UInt64(owner.inspector.outcomeSummary.count),
@@ -53,7 +54,7 @@ extension OwnedQueue {
             return NodeStatus.Breaker(
                 taskType: type, cooldown: remaining, queues: Array(queues.prefix(Limits.heldQueues)))
         }
-        status.types = typeStats()
+        status.types = taskTypeStats()
         status.warnings = node.health.warnings(on: self).filter {
             !$0.kind.isReportedClusterWide && !$0.kind.isApplicationProblem
         }.map(
@@ -104,7 +105,7 @@ extension OwnedQueue {
             dropped: deadLetterStats.dropped)
     }
 
-    private func typeStats() -> [TypeStats] {
+    private func taskTypeStats() -> [TypeStats] {
         var running: [String: UInt64] = [:]
         for ledger in owner.ownedLedgers {
             for id in owner.ledgerCopy(of: ledger)?.state.leased ?? [] {
@@ -112,7 +113,7 @@ extension OwnedQueue {
                 running[record.spec.type, default: 0] += 1
             }
         }
-        return node.meters.onLoop.tasks.types.stats(running: running, at: node.now)
+        return node.meters.onLoop.tasks.types.stats(runningCountsByType: running, at: node.now)
     }
 
     /// The leases that each worker holds on this node's tasks, whichever node the worker polls.
@@ -146,9 +147,9 @@ extension OwnedQueue {
             busy: leasesByWorker.reduce(0) { $0 + Int($1.count) })
     }
 
-    /// Returns the row with the current backlog and paused state of each queue.
-    func addingQueueDepths(to counted: HistoryRow) -> HistoryRow {
-        var row = counted
+    /// Returns a copy of a metrics history row, extended with the current backlog and paused state of each queue.
+    func addingQueueDepths(to historyRow: HistoryRow) -> HistoryRow {
+        var row = historyRow
         row.markWaitingTasksSampled()
         for ledger in owner.ownedLedgers {
             for (queue, counts) in (owner.ledgerCopy(of: ledger)?.state.queues.statusCounts ?? [:]).prefix(
@@ -156,7 +157,7 @@ extension OwnedQueue {
             {
                 let waiting = [TaskStatus.scheduled, .blocked, .pending].reduce(0) { $0 + counts[Int($1.rawValue)] }
                 guard waiting > 0 else { continue }
-                row.updateStats(HistoryRow.Subject(taskType: "", queue: queue)) { stats in
+                row.updateStats(for: HistoryRow.Subject(taskType: "", queue: queue)) { stats in
                     stats.waitingMinutes += UInt64(waiting)
                     stats.longestWait = max(
                         stats.longestWait, owner.oldestReadyTaskAge(inQueue: queue, at: node.now) ?? .zero)
@@ -164,16 +165,16 @@ extension OwnedQueue {
             }
         }
         for queue in view?.settings.queues ?? [] where queue.isPaused {
-            row.updateStats(HistoryRow.Subject(taskType: "", queue: queue.name)) { $0.isPaused = true }
+            row.updateStats(for: HistoryRow.Subject(taskType: "", queue: queue.name)) { $0.isPaused = true }
         }
         return row
     }
 
-    /// Returns the node's load with the age of the oldest waiting task. The load in gossip considers only tasks that
-    /// may start, because peers use it to find work.
-    func loadForMonitoring() -> LoadDigest {
-        var load = loadDigest()
-        load.oldestAge = UInt32(clamping: owner.longestWait(at: node.now).milliseconds / 100)
+    /// Returns the node's load, with `oldestAge` covering all waiting tasks. The load sent in gossip covers only tasks
+    /// that may start now, because peers use that value to find work.
+    func loadDigestForMonitoring() -> LoadDigest {
+        var load = currentLoadDigest()
+        load.oldestAge = UInt32(clamping: owner.longestReadyTaskWait(at: node.now).milliseconds / 100)
         return load
     }
 }

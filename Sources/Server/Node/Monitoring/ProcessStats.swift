@@ -23,12 +23,14 @@ enum ProcessStats {
     }
 
     /// Returns the space-separated fields of a procfs file, or nil if the file cannot be read.
-    private static func readFields(_ path: String) -> [Substring]? {
+    private static func readSpaceSeparatedFields(atPath path: String) -> [Substring]? {
         FileManager.default.contents(atPath: path).map { String(decoding: $0, as: UTF8.self).split(separator: " ") }
     }
 
     private static var residentBytes: Double? {
-        guard let pages = readFields("/proc/self/statm")?.dropFirst().first.flatMap({ Double($0) }) else { return nil }
+        guard
+            let pages = readSpaceSeparatedFields(atPath: "/proc/self/statm")?.dropFirst().first.flatMap({ Double($0) })
+        else { return nil }
         return pages * Double(sysconf(Int32(_SC_PAGESIZE)))
     }
 

@@ -3,8 +3,8 @@ import ApusSecurity
 import ApusTaskLedger
 import ApusViews
 
-/// Statistics for every bounded table that clients, peers or time can fill. The manual's `Monitoring.md` describes the
-/// tables.
+/// Statistics for the node's size-limited internal tables, which can fill up through clients, peers or long uptime. The
+/// manual's `Monitoring.md` describes the tables.
 struct TableReport {
     /// All tables, sorted by name.
     let tables: [TableStats]
@@ -22,7 +22,7 @@ struct TableReport {
             actors.membership.onLoop { $0.tableStats },
             node.results.tableStats, node.tokenless.tableStats(at: node.now),
         ]
-        let cluster = Self.clusterTables(in: queue.view?.settings ?? ClusterSettings(), of: node)
+        let cluster = Self.clusterWideTableStats(in: queue.view?.settings ?? ClusterSettings(), of: node)
         let others =
             actors.workerRequests.onLoop { $0.tableStats } + node.tableStats + cluster
             + node.authenticator.policy.tableStats(at: node.now)
@@ -33,10 +33,12 @@ struct TableReport {
     /// Returns warnings about full tables that reject entries. A cluster-wide table produces the same text on every
     /// node.
     func warnings(for node: NodeName) -> [String] {
-        tables.compactMap { $0.capacityWarning(for: clusterWide.contains($0.name) ? "the cluster" : node.rawValue) }
+        tables.compactMap {
+            $0.capacityWarning(ownerName: clusterWide.contains($0.name) ? "the cluster" : node.rawValue)
+        }
     }
 
-    private static func clusterTables(in settings: ClusterSettings, of node: NodeContext) -> [TableStats] {
+    private static func clusterWideTableStats(in settings: ClusterSettings, of node: NodeContext) -> [TableStats] {
         [
             node.components.workerRequests.onLoop { $0.typeTableStats },
             TableStats(

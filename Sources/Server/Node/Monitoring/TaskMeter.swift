@@ -28,7 +28,7 @@ struct TaskMeter: Sendable {
         case completed
         case failed
         case timedOut
-        /// The executor was lost, or the attempt was released or cancelled.
+        /// The node or worker that ran the attempt was lost, or the attempt was released or cancelled.
         case interrupted
 
         var name: String { self == .timedOut ? "timed_out" : "\(self)" }
@@ -37,22 +37,24 @@ struct TaskMeter: Sendable {
     /// The label shared by all queues without their own counters, including a queue that is actually named `other`.
     static let other = "other"
 
-    /// The counters of each queue. Index 0 is `other`.
+    /// The counters of each queue. Index 0 holds the counters shared by all queues that have none of their own.
     private(set) var queues = [Queue(name: Self.other)]
     private(set) var types = TypeMeter()
     /// Counted events that the history recorder has not collected yet.
     var historyEvents: [HistoryEvent] = []
-    private var indexByName = [Self.other: 0]  // Bound: `limit`.
+    private var indexByName = [Self.other: 0]  // Bound: at most `limit` entries, plus one for `other`.
     private let limit: Int
     private var now = Instant.zero
-    /// The earliest time at which any queue can become idle, as of the last check.
+    /// The earliest time at which a queue can have been idle long enough to lose its counters. The search for an idle
+    /// queue is skipped until then.
     private var nextIdleCheck = Instant.zero
-    /// Caches the last lookup, because consecutive entries usually belong to the same queue.
+    /// The most recently looked up queue and its index. Cached because consecutive entries usually belong to the same
+    /// queue.
     private var last = (name: Self.other, place: 0)
 
-    init(limit: Int) {
-        self.limit = limit
-        _ = queueIndex(of: "default")
+    init(maxMeteredQueues: Int) {
+        self.limit = maxMeteredQueues
+        _ = counterIndex(ofQueue: "default")
     }
 
     /// Sets the current time. Must be called before counting or looking up anything at that time.
@@ -64,27 +66,29 @@ struct TaskMeter: Sendable {
     /// Returns the index of the queue's counters, allocating them if there is capacity. Returns 0 for the shared
     /// counters.
     ///
-    /// - Parameter isUsed: Whether the queue has tasks. A queue without tasks never evicts another queue.
-    mutating func queueIndex(of queue: String, isUsed: Bool = true) -> Int {
-        // A queue that shares index 0 may get its own counters now.
+    /// - Parameter hasTasks: Whether the queue has tasks. Only such a queue may take over the counters of an idle
+    ///   queue.
+    mutating func counterIndex(ofQueue queue: String, hasTasks: Bool = true) -> Int {
+        // Do not trust a cached index of 0, because a queue that used the shared counters may be able to get its own
+        // now.
         if queue != last.name || last.place == 0 {
-            let index = indexByName[queue] ?? allocateIndex(isUsed: isUsed)
+            let index = indexByName[queue] ?? allocateCounterIndex(mayEvictIdleQueue: hasTasks)
             if let index, indexByName[queue] == nil {
                 indexByName[queue] = index
                 queues[index] = Queue(name: queue)
             }
             last = (queue, index ?? 0)
         }
-        if isUsed { queues[last.place].usedAt = now }
+        if hasTasks { queues[last.place].usedAt = now }
         return last.place
     }
 
-    private mutating func allocateIndex(isUsed: Bool) -> Int? {
+    private mutating func allocateCounterIndex(mayEvictIdleQueue: Bool) -> Int? {
         if queues.count <= limit {
             queues.append(Queue(name: ""))
             return queues.count - 1
         }
-        guard isUsed, now >= nextIdleCheck,
+        guard mayEvictIdleQueue, now >= nextIdleCheck,
             let idlest = queues.indices.dropFirst().min(by: { queues[$0].usedAt < queues[$1].usedAt })
         else { return nil }
         nextIdleCheck = queues[idlest].usedAt + Limits.idleQueueMetricsTimeout
@@ -93,52 +97,69 @@ struct TaskMeter: Sendable {
         return idlest
     }
 
-    /// Counts the events in the records.
+    /// Counts the task events in journal records.
     ///
-    /// - Parameter task: Returns a task's state after all of these records.
+    /// - Parameter lookUpTask: Returns a task's state after all of `records` have been applied.
     mutating func countTaskEvents(
-        in records: some Sequence<JournalRecord>, at now: Instant, task: (TaskID) -> TaskRecord?
+        in records: some Sequence<JournalRecord>, at now: Instant, lookUpTask: (TaskID) -> TaskRecord?
     ) {
         advance(to: now)
-        // Two parents may finish at once, but their dependent task must count only once.
+        // Two dependencies of one task may end in the same batch, but the task must count as finished only once.
         var endedByParents: Set<TaskID> = []
         for case .entries(_, _, let entries, _) in records {
             for entry in entries {
                 switch entry.event {
-                case .accepted(let acceptance), .callbackCreated(_, let acceptance): countAccepted(acceptance)
-                case .acceptedTogether(let acceptances): for acceptance in acceptances { countAccepted(acceptance) }
+                case .accepted(let acceptance), .callbackCreated(_, let acceptance): countAcceptedTask(acceptance)
+                case .acceptedTogether(let acceptances): for acceptance in acceptances { countAcceptedTask(acceptance) }
                 case .leased(let id, let lease):
-                    if lease.isStarted, let record = task(id) { countStarted(record, lease.token, at: now) }
+                    if lease.isStarted, let record = lookUpTask(id) {
+                        countAttemptStart(of: record, token: lease.token, at: now)
+                    }
                 case .started(let id, let token, _, let silence):
-                    if silence == nil, let record = task(id) { countStarted(record, token, at: now) }
+                    if silence == nil, let record = lookUpTask(id) {
+                        countAttemptStart(of: record, token: token, at: now)
+                    }
                 case .completed(let id, let token, _, _, let end):
-                    guard let record = task(id) else { continue }
-                    if !record.spec.isExternalWait { countAttemptEnd(record, token, .completed, at: end) }
-                    countFinished(record, .completed)
+                    guard let record = lookUpTask(id) else { continue }
+                    if !record.spec.isExternalWait {
+                        countAttemptEnd(of: record, token: token, outcome: .completed, at: end)
+                    }
+                    countFinishedTask(record, status: .completed)
                 case .suspended(let id, let token, _, _, let end):
-                    if let record = task(id) { countAttemptEnd(record, token, .completed, at: end) }
+                    if let record = lookUpTask(id) {
+                        countAttemptEnd(of: record, token: token, outcome: .completed, at: end)
+                    }
                 case .rescheduled(let id, let token, let failure, _, let end):
-                    if let record = task(id) { countAttemptEnd(record, token, AttemptEnd(failure), at: end) }
+                    if let record = lookUpTask(id) {
+                        countAttemptEnd(of: record, token: token, outcome: AttemptEnd(failure), at: end)
+                    }
                 case .failed(let id, let token, let failure, let executor, let end):
-                    guard let record = task(id) else { continue }
-                    countAttemptEnd(record, token, executor == nil ? .interrupted : AttemptEnd(failure), at: end)
-                    countFinished(record, .failed)
+                    guard let record = lookUpTask(id) else { continue }
+                    countAttemptEnd(
+                        of: record, token: token, outcome: executor == nil ? .interrupted : AttemptEnd(failure), at: end
+                    )
+                    countFinishedTask(record, status: .failed)
                 case .interrupted(let id, let token, _, let end):
-                    if let record = task(id) { countAttemptEnd(record, token, .interrupted, at: end) }
+                    if let record = lookUpTask(id) {
+                        countAttemptEnd(of: record, token: token, outcome: .interrupted, at: end)
+                    }
                 case .cancelled(let id, let end):
-                    guard let record = task(id) else { continue }
+                    guard let record = lookUpTask(id) else { continue }
                     // Count the attempt that the cancellation stopped, if there was one.
-                    if let token = record.finalToken { countAttemptEnd(record, token, .interrupted, at: end) }
-                    countFinished(record, .cancelled)
-                // A restored task was accepted, and may have finished, in another cluster or long ago.
+                    if let token = record.finalToken {
+                        countAttemptEnd(of: record, token: token, outcome: .interrupted, at: end)
+                    }
+                    countFinishedTask(record, status: .cancelled)
+                // Restored tasks are not counted, because they were accepted in another cluster or long ago.
                 case .restored: break
                 case .expired(let id, _):
-                    if let record = task(id) { countFinished(record, .expired) }
+                    if let record = lookUpTask(id) { countFinishedTask(record, status: .expired) }
                 case .dependencyEnded(let id, _, _, _):
-                    guard let record = task(id), record.status.isFinal, record.failure?.type == "dependency_failed",
+                    guard let record = lookUpTask(id), record.status.isFinal,
+                        record.failure?.type == "dependency_failed",
                         endedByParents.insert(id).inserted
                     else { continue }
-                    countFinished(record, record.status)
+                    countFinishedTask(record, status: record.status)
                 case .checkpointSaved, .cancelRequested, .duplicateDiscarded, .evicted, .changed, .keysBound, .retried,
                     .workflowFailing, .workflowEnded, .resultMoved, .amended, .released:
                     break
@@ -149,39 +170,39 @@ struct TaskMeter: Sendable {
 
     // Workflows are not counted, because they belong to no queue and never run.
 
-    private mutating func countAccepted(_ acceptance: Acceptance) {
+    private mutating func countAcceptedTask(_ acceptance: Acceptance) {
         guard !acceptance.spec.isWorkflow else { return }
-        queues[queueIndex(of: acceptance.spec.queue)].accepted += 1
+        queues[counterIndex(ofQueue: acceptance.spec.queue)].accepted += 1
         historyEvents.append(HistoryEvent(.accepted, of: acceptance.spec))
     }
 
-    private mutating func countFinished(_ record: TaskRecord, _ status: TaskStatus) {
+    private mutating func countFinishedTask(_ record: TaskRecord, status: TaskStatus) {
         guard !record.spec.isWorkflow else { return }
-        queues[queueIndex(of: record.spec.queue)].ended[Int(status.rawValue)] += 1
+        queues[counterIndex(ofQueue: record.spec.queue)].ended[Int(status.rawValue)] += 1
         historyEvents.append(HistoryEvent(.ended(status), of: record.spec))
     }
 
-    private mutating func countStarted(_ record: TaskRecord, _ token: FencingToken, at now: Instant) {
-        let index = queueIndex(of: record.spec.queue)
+    private mutating func countAttemptStart(of record: TaskRecord, token: FencingToken, at now: Instant) {
+        let index = counterIndex(ofQueue: record.spec.queue)
         queues[index].started += 1
-        // The wait is measured only for a first attempt. It is unknown when a changed task or a task with dependencies
-        // became ready.
+        // Measure the wait only for the first attempt of an unchanged task without dependencies. For other tasks, the
+        // time at which they became ready is unknown.
         guard token.run == 1, token.attempt == record.unstartedLeases + 1, record.changes == 0,
             record.spec.dependencies.isEmpty
         else { return historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec)) }
         let wait = max(.zero, now - record.enqueuedAt - .milliseconds(Int64(record.spec.delay)))
         queues[index].waits.add(wait)
         historyEvents.append(HistoryEvent(.started(wait: wait), of: record.spec))
-        types.countStarted(record.spec.type, after: wait)
+        types.countFirstStart(taskType: record.spec.type, waitTime: wait)
     }
 
     private mutating func countAttemptEnd(
-        _ record: TaskRecord, _ token: FencingToken, _ end: AttemptEnd, at time: Timestamp
+        of record: TaskRecord, token: FencingToken, outcome end: AttemptEnd, at time: Timestamp
     ) {
-        let begin = Self.startTime(of: token, record)
+        let begin = Self.attemptStartTime(token: token, in: record)
         // A lease that ends before its handler starts is not an attempt.
         if begin == nil, end == .interrupted { return }
-        let index = queueIndex(of: record.spec.queue)
+        let index = counterIndex(ofQueue: record.spec.queue)
         queues[index].attempts[end.rawValue] += 1
         let run = end == .interrupted ? nil : begin.map { max(.zero, time - $0) }
         let failure = end == .failed || end == .timedOut ? record.failure : nil
@@ -193,13 +214,13 @@ struct TaskMeter: Sendable {
         }
         guard let run else { return }
         queues[index].runs.add(run)
-        types.countAttemptEnd(record.spec.type, hasFailed: end != .completed, after: run)
+        types.countAttemptEnd(taskType: record.spec.type, hasFailed: end != .completed, runTime: run)
     }
 
     /// Returns the attempt's start time, or nil if the owner does not know that it started.
-    private static func startTime(of token: FencingToken, _ record: TaskRecord) -> Timestamp? {
+    private static func attemptStartTime(token: FencingToken, in record: TaskRecord) -> Timestamp? {
         if token.run == record.run, token.attempt == record.attempts { return record.startedAt }
-        // The next attempt was leased in the same turn, so this one is already in the task's history.
+        // A later attempt has already been leased, so the requested attempt has moved to the task's history.
         return record.history.steps.last { $0.token == token }?.startedAt
     }
 }

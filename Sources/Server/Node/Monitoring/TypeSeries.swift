@@ -14,7 +14,7 @@ struct TypeSeries: Sendable {
         }
     }
 
-    private var series = [TaskMeter.other: Series()]  // Bound: `Limits.typesWithMetrics`, plus `other`.
+    private var series = [TaskMeter.other: Series()]  // Bound: at most `Limits.typesWithMetrics` + 1 entries.
 
     mutating func recordAttemptEnd(_ end: TaskMeter.AttemptEnd, runTime: Duration?, ofType type: String) {
         let hasCapacity = series.count <= Limits.typesWithMetrics || series[type] != nil

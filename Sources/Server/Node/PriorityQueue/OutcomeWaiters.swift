@@ -6,7 +6,8 @@ import ApusTaskLedger
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class OutcomeWaiters: @unchecked Sendable {
-    /// Receives the task, or nil if the task is no longer on this node or its state is not visible yet.
+    /// A callback that receives the task, or nil if the task is no longer on this node or its outcome is not committed
+    /// yet.
     typealias Completion = @Sendable (TaskRecord?) -> Void
 
     private struct Waiter {
@@ -15,28 +16,28 @@ final class OutcomeWaiters: @unchecked Sendable {
     }
 
     private let scheduler: any Scheduler
-    private var waiting: [TaskID: [UInt64: Waiter]] = [:]  // Bound: one entry per waiting client.
+    private var waiting: [TaskID: [UInt64: Waiter]] = [:]  // Bound: at most one entry per waiting client.
     private var lastKey: UInt64 = 0
 
     init(on scheduler: any Scheduler) { self.scheduler = scheduler }
 
-    /// Waits for a task to finish.
+    /// Registers a callback that runs when the task finishes or `timeout` passes.
     ///
-    /// - Parameter latest: Returns the value to report if `limit` passes first.
-    func wait(
-        for id: TaskID, atMost limit: Duration, _ done: @escaping Completion,
-        latest: @escaping @Sendable () -> TaskRecord?
+    /// - Parameter recordAtTimeout: Returns the task state to report if the timeout passes first.
+    func addWaiter(
+        for id: TaskID, timeout: Duration, completion done: @escaping Completion,
+        recordAtTimeout: @escaping @Sendable () -> TaskRecord?
     ) {
         lastKey += 1
-        let timer = scheduler.schedule(after: limit) { [self, key = lastKey] in
+        let timer = scheduler.schedule(after: timeout) { [self, key = lastKey] in
             guard let waiter = waiting[id]?.removeValue(forKey: key) else { return }
             if waiting[id]?.isEmpty == true { waiting[id] = nil }
-            waiter.done(latest())
+            waiter.done(recordAtTimeout())
         }
         waiting[id, default: [:]][lastKey] = Waiter(done: done, timer: timer)
     }
 
-    func notifyWaiters(_ id: TaskID, _ record: TaskRecord?) {
+    func notifyWaiters(of id: TaskID, with record: TaskRecord?) {
         guard !waiting.isEmpty, let all = waiting.removeValue(forKey: id) else { return }
         for (_, waiter) in all.sorted(by: { $0.key < $1.key }) {
             waiter.timer.cancel()
@@ -44,8 +45,8 @@ final class OutcomeWaiters: @unchecked Sendable {
         }
     }
 
-    /// Completes the waiters of the matching tasks with nil, so that they retry at another node.
-    func cancelWaits(where isGone: (TaskID) -> Bool = { _ in true }) {
-        for id in waiting.keys.sorted() where isGone(id) { notifyWaiters(id, nil) }
+    /// Calls the waiters of the matching tasks with nil, so that their clients retry at another node.
+    func cancelWaits(where shouldCancel: (TaskID) -> Bool = { _ in true }) {
+        for id in waiting.keys.sorted() where shouldCancel(id) { notifyWaiters(of: id, with: nil) }
     }
 }

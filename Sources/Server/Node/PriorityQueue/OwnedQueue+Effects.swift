@@ -6,8 +6,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Performs the effects of the `TaskOwner` state machine: completes waiting requests, starts tasks, and passes
-/// messages for replicas, executors and voters to their senders.
+/// Performs the effects of the `TaskOwner` state machine: completes waiting requests, starts tasks, and sends messages
+/// to replicas, voters and the nodes that run tasks.
 extension OwnedQueue {
     func perform(_ effects: [OwnerEffect]) {
         var settled: [NodeID: [AttemptID]] = [:]
@@ -16,22 +16,24 @@ extension OwnedQueue {
         for effect in effects {
             switch effect {
             case .replicate(let effect): replication.perform(effect, on: self)
-            case .accepted(let request): commits.complete(request, isCommitted: true)
-            case .unconfirmed(let request): commits.complete(request, isCommitted: false)
+            case .accepted(let request): commits.completeRequest(request, isCommitted: true)
+            case .unconfirmed(let request): commits.completeRequest(request, isCommitted: false)
             case .start(let assignment): starts.append(assignment)
             case .grant(let assignments, let thief): thieves.sendGrant(assignments, to: thief, on: self)
             case .stop(let attempt, let holder): node.rpc.notify(.stopAttempts, [attempt], to: holder)
             case .settled(let attempts, let executor): settled[executor, default: []] += attempts
             case .ended(let record):
-                outcomeWaiters.notifyWaiters(record.id, record)
+                outcomeWaiters.notifyWaiters(of: record.id, with: record)
                 if parents.isWatched(record.id) { ended.append(record) }
-                if record.status != .completed, record.spec.type == TaskSpec.nestedType { cancelWorkflow(of: record) }
+                if record.status != .completed, record.spec.type == TaskSpec.nestedType {
+                    cancelNestedWorkflow(awaitedBy: record)
+                }
                 node.outcomes.enqueue(record)
-                node.meters.onLoop.retries.recordFinished(record)
-                if record.spec.type == TaskSpec.backupType { handleBackupFinished(record) }
+                node.meters.onLoop.retries.recordFinishedTask(record)
+                if record.spec.type == TaskSpec.backupType { recordScheduledBackupOutcome(of: record) }
                 node.configuration.onTaskFinished?(record, node.timestamp)
-            case .deposed(let copy): node.replicas.handleDeposed(copy)
-            case .ship(let shipment): sendKeyShipment(shipment)
+            case .deposed(let copy): node.replicas.keepDeposedLedgerAsReplica(copy)
+            case .ship(let shipment): transferIdempotencyKeys(shipment)
             case .shardsShipped(let ledger, let term, let moves, let view):
                 notifyVoters(.shardsShipped(ShippedShards(ledger: ledger, view: view, term: term, moves: moves)))
             case .drained(let ledger, let term, let view):
@@ -59,18 +61,18 @@ extension OwnedQueue {
         }
     }
 
-    /// Hands deposed ledgers to `Replicas` immediately instead of at the end of the turn, because the next view may
-    /// assign them to this node again.
-    func demoteDeposedLedgers() {
+    /// Turns the ledgers that this node no longer owns into backup replicas. This happens immediately instead of at the
+    /// end of the event loop turn, because the next view may assign the ledgers to this node again.
+    func convertDeposedLedgersToReplicas() {
         guard effects.contains(where: { if case .deposed = $0 { true } else { false } }) else { return }
-        writeToJournal()
-        for case .deposed(let copy) in effects { node.replicas.handleDeposed(copy) }
+        writePendingRecordsToJournal()
+        for case .deposed(let copy) in effects { node.replicas.keepDeposedLedgerAsReplica(copy) }
         effects.removeAll { if case .deposed = $0 { true } else { false } }
     }
 
-    /// Reports to the voters that this node cannot read a ledger that the view assigns to it, so that another replica
-    /// becomes the primary. This can happen after all nodes have stopped.
-    func reportUnreadableLedgers(_ view: View) {
+    /// Reports to the voters each ledger that `view` assigns to this node but whose local data is unreadable, so that
+    /// another replica becomes the primary. Such an assignment can occur after a restart of the whole cluster.
+    func reportUnreadableLedgers(in view: View) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         for ledger in view.ledgers where ledger.primary == me && !ledger.backups.isEmpty {
             guard node.replicas.isReplicaUnreadable(ledger.id) else { continue }
@@ -79,8 +81,8 @@ extension OwnedQueue {
         }
     }
 
-    func notifyVoters(_ evidence: ViewChangeRequest) {
-        if let view { node.rpc.notifyVoters(of: view, evidence) }
+    func notifyVoters(_ request: ViewChangeRequest) {
+        if let view { node.rpc.notifyVoters(of: view, about: request) }
     }
 
 }

@@ -9,14 +9,15 @@ extension OwnedQueue {
         NodeStatus.Readiness(mayStart: !owner.isPaused, reachesMajority: hasPermit, notReadyReason: notReadyReason)
     }
 
-    /// Whether a majority of the voters has recently granted this node a permit.
+    /// Whether a majority of the voters has recently granted this node permission to start tasks.
     private var hasPermit: Bool { node.fence.isValid }
 
-    /// Whether this node's state is known to be current. While it is, any node that has replaced this one is still in
-    /// its fencing delay and serves nothing newer.
+    /// Whether this node's state is known to be current, because a majority of the voters has recently confirmed it. A
+    /// node that takes over from this one waits until that confirmation expires, so it cannot have served anything
+    /// newer.
     var isAuthoritative: Bool { node.views.isConfirmed && hasPermit }
 
-    /// See `SettingsService.currentSettings`.
+    /// The cluster settings, or nil if this node cannot be sure that its settings are current.
     var currentSettings: ClusterSettings? { isAuthoritative ? view?.settings : nil }
 
     /// Why this node does not accept submissions, or nil if it does.
@@ -43,9 +44,10 @@ extension OwnedQueue {
             + "letters or delayed tasks. To free a ledger, purge its dead letters and cancel its delayed tasks. Alternatively, restart a removed node with its data directory"
     }
 
-    /// Why this node cannot state that a task does not exist, or nil if it can.
+    /// Why this node's state may be outdated, or nil if it is known to be current.
     ///
-    /// A partitioned node does not know which tasks the other nodes have since accepted or taken over.
+    /// An outdated node must not report that a task does not exist, because other nodes may have accepted or taken over
+    /// tasks without its knowledge.
     var notAuthoritativeReason: String? {
         guard let voters else {
             let blocker = node.components.registry.onLoop { $0.discoveryBlocker }
@@ -108,7 +110,7 @@ extension OwnedQueue {
         return voters
     }
 
-    /// See `HealthService.replicaShortage`.
+    /// Why this node's ledger has too few replicas for the node to be ready, or nil if it has enough.
     var replicaShortage: String? {
         guard placement.hasMinimumReplicas(owner.home, on: self) else {
             return
@@ -123,9 +125,11 @@ extension OwnedQueue {
 
     /// Whether this node is draining and another live node can take its submissions.
     var isHandingOver: Bool {
-        isDraining && view.map { !placement.candidates(in: $0).alive.allSatisfy { $0.name == node.name } } == true
+        isDraining
+            && view.map { !placement.replicaCandidates(in: $0).alive.allSatisfy { $0.name == node.name } } == true
     }
 
-    /// See `FailoverHistory.mayBeRecovered`. Lets async code make that check on the event loop.
-    func mayBeRecovered(_ task: TaskID) -> Bool { failovers.mayBeRecovered(task) }
+    /// Returns whether the task belongs to a recently lost ledger and may still be recovered. This wrapper lets async
+    /// code call `FailoverHistory` on the event loop.
+    func isTaskInRecentlyLostLedger(_ task: TaskID) -> Bool { failovers.isTaskInRecentlyLostLedger(task) }
 }

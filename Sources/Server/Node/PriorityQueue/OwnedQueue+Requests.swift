@@ -14,43 +14,49 @@ extension OwnedQueue {
         }
     }
 
-    /// Accepts tasks into this node's ledger, and calls `done` once they are committed. Fails with `notAnOwner` if the
-    /// node cannot own tasks now, and with `unconfirmed` if the commit is uncertain.
+    /// Accepts tasks into this node's ledger, and calls `completion` once they are committed. Fails with `notAnOwner`
+    /// if the node cannot own tasks now, and with `unconfirmed` if the commit is uncertain.
+    ///
+    /// - Parameter ids: The IDs to give the tasks, or nil to generate new IDs.
     func acceptTasks(
-        _ specs: [TaskSpec], ids: [TaskID]?, _ done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
+        _ specs: [TaskSpec], ids: [TaskID]?, _ completion: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
         guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else {
-            return done(.failure(.notAnOwner))
+            return completion(.failure(.notAnOwner))
         }
         // The remaining disk space is reserved for the outcomes of running tasks.
-        guard !node.ledgerWriter.isFull else { return done(.failure(.diskFull)) }
+        guard !node.ledgerWriter.isFull else { return completion(.failure(.diskFull)) }
         guard !node.ledgerWriter.isCongested else {
             logDiskCongestion()
-            return done(.failure(.full))
+            return completion(.failure(.full))
         }
         do throws(OwnerRejection) {
             guard specs.count <= Limits.acceptedPerTurn || specs[0].isWorkflow else {
-                let made = try owner.reserveCapacity(specs, microseconds: node.scheduler.microsecondsSince1970)
-                batches.add(specs, ids: ids ?? made, to: owner.home, done)
+                let made = try owner.reserveCapacityAndIDs(
+                    for: specs, microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
+                batches.enqueueBatch(specs, ids: ids ?? made, ledger: owner.home, completion: completion)
                 return scheduleTurn()
             }
             let request = commits.nextRequestNumber()
             let ids = try owner.submit(
-                specs, ids: ids, request: request, at: node.now, microseconds: node.scheduler.microsecondsSince1970)
-            placement.whenReplicated(request, in: owner.home, on: self) { isCommitted in
-                done(isCommitted ? .success(self.makeReceipts(for: ids)) : .failure(.unconfirmed(ids)))
+                specs, ids: ids, requestID: request, at: node.now,
+                microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
+            placement.whenReplicated(requestNumber: request, in: owner.home, on: self) { isCommitted in
+                completion(isCommitted ? .success(self.makeReceipts(for: ids)) : .failure(.unconfirmed(ids)))
             }
             scheduleTurn()
         } catch {
-            done(.failure(error))
+            completion(.failure(error))
         }
     }
 
-    /// Logs the real cause for the operator. Clients only see a retryable capacity error.
+    /// Logs that tasks are being rejected because the disk is too slow. Clients see only a retryable capacity error, so
+    /// the operator needs this log line to find the cause.
     func logDiskCongestion() {
         node.ignore(
             "the disk of \(node.name) cannot keep up with writes", at: .disk,
-            "new tasks are rejected until the disk catches up; use a faster disk, or start the node with `--sync interval`"
+            effect:
+                "new tasks are rejected until the disk catches up; use a faster disk, or start the node with `--sync interval`"
         )
     }
 
@@ -67,15 +73,15 @@ extension OwnedQueue {
         }
     }
 
-    /// Returns the status for a task's receipt. An inline task finishes in the commit that accepts it, but a receipt
-    /// has no result, so the client must fetch the outcome as for any other task.
+    /// Returns the status to report in a submission response. A very short task can complete in the same commit that
+    /// accepts it. Such a task is reported as unfinished, because the response has no result and the client must still
+    /// fetch it.
     private func statusOnReceipt(_ record: TaskRecord) -> TaskStatus {
-        (record.status == .completed ? record.withoutOutcome : visibleRecord(record)).status
+        (record.status == .completed ? record.withoutOutcome : recordVisibleToClients(record)).status
     }
 
     /// Accepts tasks that a full or draining node forwarded, under the IDs that the sender chose.
-    func handleForwardedTasks(_ specs: [TaskSpec], ids: [TaskID], _ reply: @escaping @Sendable (ForwardReply?) -> Void)
-    {
+    func acceptForwardedTasks(_ specs: [TaskSpec], ids: [TaskID], reply: @escaping @Sendable (ForwardReply?) -> Void) {
         acceptTasks(specs, ids: ids) { [self] result in
             switch result {
             case .success(let tasks): reply(.accepted(tasks.map(\.id), holders: tasks.first?.holders ?? []))
@@ -88,7 +94,8 @@ extension OwnedQueue {
                 reply(.queueFull(fitting: UInt32(clamping: owner.prefixLengthWithinQueueLimits(of: specs))))
             case .failure(.diskFull): reply(.diskFull(directory: node.configuration.dataDirectory))
             case .failure(.notAnOwner): reply(.unavailable)
-            // The tasks may still be adopted. Sending no reply signals to the caller that the outcome is unknown.
+            // The commit is uncertain, and the tasks may still survive on a replica. Send no reply, which the caller
+            // treats as an unknown outcome.
             case .failure(.unconfirmed): reply(nil)
             }
         }
@@ -97,78 +104,83 @@ extension OwnedQueue {
     /// Returns how many of these tasks, counted from the first, this node can accept. Returns 0 while the journal is
     /// congested.
     func acceptableTaskCount(of specs: [TaskSpec]) -> Int {
-        node.ledgerWriter.isCongested ? 0 : owner.countWithinCapacity(specs)
+        node.ledgerWriter.isCongested ? 0 : owner.prefixLengthWithinCapacity(of: specs)
     }
 
-    func secondsUntilCapacity(for specs: [TaskSpec]) -> Int { owner.secondsUntilCapacity(for: specs) }
+    func secondsUntilCapacityIsAvailable(for specs: [TaskSpec]) -> Int { owner.secondsUntilCapacity(for: specs) }
 
     /// Generates IDs for tasks that another node's ledger will accept.
-    func makeIDs(for ledger: LedgerID, count: Int) -> [TaskID] {
-        owner.makeIDs(for: ledger, count: count, microseconds: node.scheduler.microsecondsSince1970)
+    func makeTaskIDs(for ledger: LedgerID, count: Int) -> [TaskID] {
+        owner.makeTaskIDs(for: ledger, count: count, microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
     }
 
     // MARK: Lookup and cancellation
 
-    func lookUpTask(_ id: TaskID, wait limit: Duration, _ reply: @escaping @Sendable (LookupReply) -> Void) {
+    func lookUpTask(_ id: TaskID, waitingUpTo timeout: Duration, reply: @escaping @Sendable (LookupReply) -> Void) {
         guard let record = owner.task(id) else {
             if isAuthoritative, owner.hasEvicted(id) { return reply(.evicted) }
-            if node.replicas.isRecovering(id) { return reply(.unsettled) }
+            if node.replicas.isRecoveringTask(id) { return reply(.unsettled) }
             return reply(.unknown(viewNumber: servesAllAssignedLedgers ? view?.number ?? 0 : 0))
         }
-        // A paused or partitioned node may have been replaced, and the new owner may already have served a later state.
+        // Report no state without a recent quorum. This node may have been replaced, and the new owner may already have
+        // served a later state of the task.
         guard isAuthoritative else { return reply(.unsettled) }
         if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: maintenance.wallClock) {
             return reply(.evicted)
         }
         let isEnding = !owner.isVisible(record)
-        guard isEnding || !record.status.isFinal && limit > .zero else {
+        guard isEnding || !record.status.isFinal && timeout > .zero else {
             return reply(.found(owner.recordWithLatestProgress(record)))
         }
-        waitForOutcome(of: id, atMost: isEnding ? max(limit, Limits.outcomeCommitTimeout) : limit) { [self] latest in
+        waitForOutcome(of: id, atMost: isEnding ? max(timeout, Limits.outcomeCommitTimeout) : timeout) {
+            [self] latest in
             reply(latest.map { record in .found(onLoop { $0.owner.recordWithLatestProgress(record) }) } ?? .unsettled)
         }
     }
 
-    /// Whether this node serves every ledger that the view assigns to its name, including those of a store that it has
-    /// lost. If not, an "unknown" reply proves nothing.
+    /// Whether this node serves every ledger that the view assigns to its name. False if, for example, the node lost
+    /// its disk. In that case, not finding a task here does not prove that the task does not exist.
     private var servesAllAssignedLedgers: Bool {
         view?.ledgers.allSatisfy { $0.primary.name != node.name || owner.term(of: $0.id) != nil } ?? false
     }
 
     /// Returns the task as clients may see it, without an outcome that is not committed yet (rule R5).
-    func visibleRecord(_ record: TaskRecord) -> TaskRecord { owner.isVisible(record) ? record : record.withoutOutcome }
+    func recordVisibleToClients(_ record: TaskRecord) -> TaskRecord {
+        owner.isVisible(record) ? record : record.withoutOutcome
+    }
 
-    /// Replies with the task, after waiting for its outcome to commit if it has one. The reply is nil if the task is
-    /// not on this node or the commit times out.
-    func replyWhenTaskIsVisible(_ id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
+    /// Replies with the task's record. If the task has an uncommitted outcome, waits for the commit first. The reply is
+    /// nil if the task is not on this node or the commit times out.
+    func replyOnceOutcomeIsCommitted(of id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
         guard let record = owner.task(id), !owner.isVisible(record) else { return reply(owner.task(id)) }
         waitForOutcome(of: id, atMost: Limits.outcomeCommitTimeout, reply)
     }
 
     func cancel(_ id: TaskID, _ reply: @escaping @Sendable (CancelReply) -> Void) {
         let number = commits.nextRequestNumber()
-        let decision = owner.cancel(id, request: number, timestamp: node.timestamp, into: &effects)
+        let decision = owner.cancel(id, requestID: number, timestamp: node.timestamp, into: &effects)
         let sendReply = { @Sendable (record: TaskRecord?) in reply(CancelReply(decision: decision, record: record)) }
         switch decision {
         case .cancelled, .requested:
             // If the commit fails, the task has another owner now, so the reply omits the record.
-            whenCommitted(number) { isCommitted in
-                if isCommitted { self.replyWhenTaskIsVisible(id, sendReply) } else { sendReply(nil) }
+            whenCommitted(requestNumber: number) { isCommitted in
+                if isCommitted { self.replyOnceOutcomeIsCommitted(of: id, sendReply) } else { sendReply(nil) }
             }
             scheduleTurn()
-        case .finished, .unknown: replyWhenTaskIsVisible(id, sendReply)
+        case .finished, .unknown: replyOnceOutcomeIsCommitted(of: id, sendReply)
         }
     }
 
-    /// Draws from the seeded generator of `owner`, which keeps simulator runs reproducible.
+    /// Returns a number from the queue's seeded random generator, which keeps simulator runs reproducible.
     func nextRandomNumber() -> UInt64 { owner.nextRandomNumber() }
 }
 
 extension Limits {
-    /// The maximum number of tasks of a batch that are accepted in one turn.
+    /// The maximum number of tasks from one batch that are accepted in one event loop turn.
     static let acceptedPerTurn = 250
     /// How long a read waits for a task's uncommitted outcome to commit.
     static let outcomeCommitTimeout = Duration.seconds(2)
-    /// How long a request waits for its commit. An unresponsive backup replica is replaced much sooner.
+    /// How long a request waits for its commit. The timeout rarely expires, because an unresponsive backup replica is
+    /// replaced much sooner.
     static let commitDeadline = Duration.seconds(10)
 }

@@ -13,15 +13,17 @@ import ApusViews
 /// An inline task is therefore accepted, leased and finished in one journal record. Of the acknowledgements from the
 /// disk and the backup replicas, only the last one causes work.
 extension OwnedQueue {
-    /// Schedules the decide phase for the end of the current event loop turn. Call this after any state change.
+    /// Schedules a pass that leases and starts ready tasks (the decide phase) at the end of the current event loop
+    /// turn. Call this after any state change.
     func scheduleTurn() {
         guard !isDecisionDue, !isStopped else { return }
         isDecisionDue = true
         node.scheduler.execute(in: .decide) { [self] in onLoop { $0.runDecidePhase() } }
     }
 
-    /// Schedules the dispatch phase if an acknowledgement from the disk or a backup replica has produced work.
-    func handleAcknowledgement() {
+    /// Schedules the dispatch phase if there are effects to perform or entries to send. Called after an acknowledgement
+    /// from the disk or a backup replica.
+    func scheduleDispatchIfWorkIsPending() {
         if !effects.isEmpty || owner.hasPendingWork { scheduleDispatchPhase() }
     }
 
@@ -29,18 +31,18 @@ extension OwnedQueue {
         guard !isStopped else { return }
         let slots = node.components.slots
         // Collect outcomes first, so that they share a journal record with the leases that follow.
-        slots.onLoop { $0.notifyOwners() }
+        slots.onLoop { $0.reportStartsAndOutcomes() }
         isDecisionDue = false
-        // The permit may have expired since the last notification.
-        updateReadiness()
+        // Recheck whether tasks may start, because this node's permit may have expired since the last notification.
+        pauseOrResumeTaskStarts()
         batches.acceptNextPart(on: self)
         if owner.isRecovering { owner.continueRecoveryScan(at: node.now) }
-        parents.queryParents(on: self)
+        parents.pollRemoteParentTasks(on: self)
         advanceWorkflows()
-        parents.resolveSignals(on: self)
-        if owner.hasPendingCallbacks { owner.createPendingDeliveries(at: node.now) }
+        parents.lookUpSignalsOfRetriedTasks(on: self)
+        if owner.hasPendingCallbacks { owner.createPendingWebhookTasks(at: node.now) }
         owner.setFreeSlots(slots.onLoop { $0.freeSlots })
-        sendCreditRequests(for: startCapacity)
+        sendCreditRequests(startCapacity: startCapacity)
         var starts: [OwnerEffect] = []
         owner.startReadyTasks(at: node.now, timestamp: node.timestamp, into: &starts)
         for case .start(let assignment) in starts where !slots.runsInline(assignment.spec) {
@@ -62,26 +64,28 @@ extension OwnedQueue {
         isDispatchDue = false
         guard !isStopped else { return }
         node.meters.onLoop.turns += 1
-        if owner.readyCount > 0 { updateReadiness() }
-        thieves.serveThieves(on: self)
+        if owner.readyCount > 0 { pauseOrResumeTaskStarts() }
+        thieves.grantTasksToWaitingThieves(on: self)
         workers.notifyWorkers(on: self)
-        // A task that just started may have used its queue's last credit.
-        sendCreditRequests(for: startCapacity)
+        // Request more credits, because a task that just started may have used the last credit of its rate-limited or
+        // concurrency-limited queue.
+        sendCreditRequests(startCapacity: startCapacity)
         let ready = owner.readyCount
-        flushEntries(copies: true)
+        flushNewEntries(includingFullCopies: true)
         // A ledger without backup replicas can commit immediately, so repeat until no effects remain.
         while !effects.isEmpty {
             perform(exchange(&effects, with: []))
-            if owner.hasPendingWork { flushEntries(copies: false) }
+            if owner.hasPendingWork { flushNewEntries(includingFullCopies: false) }
         }
-        setAlarm()
-        // A finished task may have unblocked local dependents.
+        setAlarmForNextDeadline()
+        // Schedule another turn if work remains. For example, a finished task may have unblocked tasks that depend on
+        // it.
         if owner.readyCount > ready || hasMoreToDecide { scheduleTurn() }
-        node.components.slots.onLoop { $0.reportAndSteal() }
+        node.components.slots.onLoop { $0.reportAttemptsAndStealWork() }
         maintenance.shortenIntervalIfBusy(on: self)
     }
 
-    /// The number of tasks that could start now in local slots, on thieves or on workers.
+    /// The number of tasks that could start now: in local slots, on peers that want to steal work, and on workers.
     private var startCapacity: Int { owner.freeSlots + thieves.wanted + workers.wanted }
 
     var hasMoreToDecide: Bool {
@@ -92,16 +96,17 @@ extension OwnedQueue {
 
     /// Sends new entries to the journal and the backup replicas in parallel, and collects the effects of committed
     /// entries.
-    private func flushEntries(copies: Bool) {
-        writeToJournal()
-        owner.flushToReplicas(isLinked: { node.links.isLinked($0) }, copies: copies, into: &effects)
+    private func flushNewEntries(includingFullCopies: Bool) {
+        writePendingRecordsToJournal()
+        owner.flushToReplicas(
+            isLinked: { node.links.isLinked($0) }, includingFullCopyChunk: includingFullCopies, into: &effects)
         owner.applyCommittedActions(into: &effects)
         node.history.applyCommittedEntries { owner.ledgerCopy(of: $0)?.committed }
     }
 
     /// Writes the owner's new records to the journal. Must be called before any other component writes records for the
     /// same ledgers.
-    func writeToJournal() {
+    func writePendingRecordsToJournal() {
         let records = takeUnwrittenRecords()
         if !records.isEmpty { node.ledgerWriter.write(records) }
         let marks = owner.awaitingDurability
@@ -110,12 +115,12 @@ extension OwnedQueue {
         node.ledgerWriter.whenDurable { [self] in
             onLoop {
                 $0.owner.markDurable(marks)
-                $0.handleAcknowledgement()
+                $0.scheduleDispatchIfWorkIsPending()
             }
         }
     }
 
-    private func setAlarm() {
+    private func setAlarmForNextDeadline() {
         guard let due = owner.nextTimerDeadline else { return }
         alarm.set(for: due, after: due - node.now) { [self] in
             onLoop {
@@ -125,7 +130,8 @@ extension OwnedQueue {
         }
     }
 
-    /// Takes the owner's new journal records, and counts them for the metrics and the history.
+    /// Removes and returns the journal records that `owner` has produced, and counts their events for the metrics and
+    /// the history.
     private func takeUnwrittenRecords() -> [JournalRecord] {
         let records = owner.takeUnwrittenJournalRecords()
         for record in records {

@@ -27,7 +27,8 @@ actor OwnedQueue {
     var isDispatchDue = false
     /// Effects that events have produced and that the dispatch phase will perform.
     var effects: [OwnerEffect] = []
-    /// The ledger positions for which a durability notification was last requested from the journal.
+    /// The ledger positions that this queue last waited on to become durable. Stored to avoid registering the same wait
+    /// with the journal twice.
     var durabilityMarks: [DurabilityMark] = []
     /// Fires at the earliest deadline of `owner`.
     let alarm: Alarm<Instant>
@@ -76,7 +77,7 @@ actor OwnedQueue {
     }
 
     func stop() {
-        writeToJournal()
+        writePendingRecordsToJournal()
         isStopped = true
         alarm.cancel()
         node.lender.stop()
@@ -89,10 +90,10 @@ actor OwnedQueue {
 
     // MARK: Views and readiness
 
-    func install(_ view: View, after previous: View?) {
+    func install(_ view: View, after previousView: View?) {
         self.view = view
         placement.install(view)
-        failovers.recordLostLedgers(in: view, after: previous)
+        failovers.recordLostLedgers(in: view, after: previousView)
         owner.mayRetryWorkflows = view.settings.featureLevel >= Limits.waitsFeatureLevel
         installSettings(of: view)
         let me = StoreHolder(name: node.name, store: node.profile.store)
@@ -107,22 +108,23 @@ actor OwnedQueue {
             }.map {
                 LedgerRole(
                     ledger: $0.id, term: $0.term, backups: $0.backups, isHome: $0.founder == me,
-                    retainsOutcomes: remembered.contains($0.id), fencedUntil: node.fence.fencedUntil($0.id),
+                    retainsOutcomes: remembered.contains($0.id),
+                    fencedUntil: node.fence.fencingDeadline(ofLedger: $0.id),
                     shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id))
             }
         let newFailovers = owner.install(
             viewNumber: view.number, roles: roles, members: Set(view.members.map(\.id)),
-            removedHolderDeadline: { [node] holder in node.fence.fencedUntil(leaseOf: holder) },
-            formerHolderDeadline: { [node] name in node.fence.fencedUntil(leaseOfFormer: name) },
+            removedHolderDeadline: { [node] holder in node.fence.fencingDeadline(forLeaseHeldBy: holder) },
+            formerHolderDeadline: { [node] name in node.fence.fencingDeadline(forLeaseHeldByFormerMember: name) },
             at: node.now, timestamp: node.timestamp,
-            copies: { id in node.replicas.takeCopy(of: id) }, into: &effects
+            takeReplica: { id in node.replicas.takeReplicaForPromotion(of: id) }, into: &effects
         )
-        demoteDeposedLedgers()
+        convertDeposedLedgersToReplicas()
         // Clients that wait for a task that has moved must retry at its new owner.
         outcomeWaiters.cancelWaits { owner.task($0) == nil }
-        parents.retainWatchers(of: owner.ownedLedgers)
+        parents.removeWatchers(exceptOfLedgers: owner.ownedLedgers)
         for failover in newFailovers {
-            guard let from = previous?.ledger(failover.ledger)?.primary.name, from != node.name else { continue }
+            guard let from = previousView?.ledger(failover.ledger)?.primary.name, from != node.name else { continue }
             node.logger.warning(
                 "failover: took over tasks from another node",
                 metadata: [
@@ -135,14 +137,14 @@ actor OwnedQueue {
         handleReadinessChange()
     }
 
-    /// Reevaluates whether this node may start tasks, and schedules a turn. Starting requires a confirmed view, a
-    /// permit, and that the node is not draining.
+    /// Reevaluates whether this node may start tasks, and schedules a turn. The node may start tasks only if it has a
+    /// confirmed view, holds a permit from the voters, and is not draining.
     func handleReadinessChange() {
-        updateReadiness()
+        pauseOrResumeTaskStarts()
         scheduleTurn()
     }
 
-    func updateReadiness() {
+    func pauseOrResumeTaskStarts() {
         let wasPaused = owner.isPaused
         defer { if wasPaused, !owner.isPaused { owner.renewAllWorkerLeases(at: node.now) } }
         owner.isPaused =
@@ -150,9 +152,9 @@ actor OwnedQueue {
             || !node.fence.isValid
     }
 
-    /// Shortens the fencing delays after a deposed node is known to start no more tasks.
-    func handleFencingDelayChange() {
-        owner.shortenFencingDelays({ node.fence.fencedUntil($0) }, at: node.now)
+    /// Ends the post-failover waits (fencing delays) early, once the replaced node is known to start no more tasks.
+    func applyShortenedFencingDelays() {
+        owner.shortenFencingDelays(to: { node.fence.fencingDeadline(ofLedger: $0) }, at: node.now)
         scheduleTurn()
     }
 
@@ -160,40 +162,41 @@ actor OwnedQueue {
     /// replicas.
     func drain() {
         isDraining = true
-        // Stop starting tasks before any peer learns of the drain, because the new primary skips the fencing delay.
+        // Stop starting tasks before any peer learns of the drain, because the next primary of a draining node's ledger
+        // starts tasks without waiting.
         node.fence.stopTaskStartsForDrain()
         node.components.slots.onLoop { $0.drain() }
-        maintenance.publishLoad(on: self)
+        maintenance.publishLoadToGossip(from: self)
         handleReadinessChange()
     }
 
-    func handleRejoin(as identity: NodeID) {
-        for ledger in owner.ownedLedgers { owner.stepDown(ledger, into: &effects) }
-        demoteDeposedLedgers()
+    func releaseLedgersAndRejoin(as identity: NodeID) {
+        for ledger in owner.ownedLedgers { owner.stepDown(asPrimaryOf: ledger, into: &effects) }
+        convertDeposedLedgersToReplicas()
         owner.rejoin(as: identity)
-        placement.invalidateCandidates()
+        placement.invalidateCachedCandidates()
         maintenance.invalidatePublishedLoad()
         outcomeWaiters.cancelWaits()
         handleReadinessChange()
     }
 
-    func handleLinkDown(_ id: NodeID) {
+    func handleLinkDown(to id: NodeID) {
         thieves.removeRequest(of: id)
-        owner.handleLinkDown(id.name, at: node.now)
+        owner.handleLinkDown(toReplica: id.name, at: node.now)
         scheduleTurn()
     }
 
     // MARK: Waiting
 
-    /// Calls `done` with true once the request's entries are committed, or with false if they can no longer commit here
-    /// or `Limits.commitDeadline` passes. Must be called in the turn that appended the entries, because commits are
-    /// checked when that turn ends.
-    func whenCommitted(_ request: UInt64, _ done: @escaping (Bool) -> Void) {
-        commits.wait(for: request, until: node.now + Limits.commitDeadline, done)
+    /// Calls `completion` with true once the request's entries are committed. Calls it with false if the entries can no
+    /// longer commit on this node, or if `Limits.commitDeadline` passes. Call this method in the event loop turn that
+    /// appended the entries, because commits are checked when that turn ends.
+    func whenCommitted(requestNumber request: UInt64, _ completion: @escaping (Bool) -> Void) {
+        commits.addWaiter(forRequest: request, deadline: node.now + Limits.commitDeadline, completion: completion)
     }
 
-    func waitForOutcome(of id: TaskID, atMost limit: Duration, _ done: @escaping OutcomeWaiters.Completion) {
-        outcomeWaiters.wait(for: id, atMost: limit, done) { [self] in
+    func waitForOutcome(of id: TaskID, atMost timeout: Duration, _ completion: @escaping OutcomeWaiters.Completion) {
+        outcomeWaiters.addWaiter(for: id, timeout: timeout, completion: completion) { [self] in
             onLoop { queue in queue.owner.task(id).flatMap { queue.owner.isVisible($0) ? $0 : nil } }
         }
     }
@@ -201,8 +204,8 @@ actor OwnedQueue {
     // MARK: Messages from executors and replicas
 
     func handleAttemptReports(_ reports: [AttemptReport], from executor: NodeID) {
-        // A repeated report means that its outcome has not committed within a second. Acknowledge it so that the
-        // executor keeps waiting.
+        // The node that ran a task repeats its report if the outcome has not committed within a second. Acknowledge a
+        // repeated report, so that the node keeps waiting for the commit.
         let uncommitted = reports.map(\.attempt).filter { owner.isOutcomeUncommitted($0) }
         if !uncommitted.isEmpty { node.rpc.notify(.outcomesReceived, uncommitted, to: executor) }
         for report in reports {
@@ -212,34 +215,35 @@ actor OwnedQueue {
     }
 
     func handleAttemptsStarted(_ attempts: [AttemptID]) {
-        owner.handleAttemptsStarted(attempts, at: node.now, timestamp: node.timestamp)
+        owner.recordAttemptsStarted(attempts, at: node.now, timestamp: node.timestamp)
         if failovers.awaitsFirstStart {
             failovers.recordTaskStarts(in: attempts.lazy.map(\.ledger), at: node.timestamp)
         }
         scheduleTurn()
     }
 
-    /// Adopts the entries that another replica offers. Replies with true only after the commit, because that replica
-    /// may be the last copy.
-    func handleAdoptionOffer(_ request: OfferRequest, _ reply: @escaping @Sendable (Bool) -> Void) {
+    /// Adds entries that another node has sent from its replica, and that this node's ledger may lack. Replies with
+    /// true only after they are committed, because the sender may hold the only other copy.
+    func adoptEntriesFromReplica(_ request: OfferRequest, reply: @escaping @Sendable (Bool) -> Void) {
         guard owner.term(of: request.ledger) != nil else { return reply(false) }
         let number = commits.nextRequestNumber()
         owner.adoptDivergedEntries(
-            request.tail, into: request.ledger, from: request.sourceLedger.map { ($0, node.timestamp) },
-            request: number,
+            request.tail, into: request.ledger, orphanOrigin: request.sourceLedger.map { ($0, node.timestamp) },
+            requestID: number,
             at: node.now, effects: &effects)
-        whenCommitted(number) { reply($0) }
+        whenCommitted(requestNumber: number) { reply($0) }
         scheduleTurn()
     }
 
-    func handleOutcomesStored(_ outcomes: [(id: TaskID, token: FencingToken)]) {
-        for outcome in outcomes { owner.handleOutcomeStored(outcome.id, under: outcome.token) }
-        // Evicting these outcomes creates entries, which are written in the next turn or maintenance run.
+    func markOutcomesStoredInRegistry(_ outcomes: [(id: TaskID, token: FencingToken)]) {
+        for outcome in outcomes { owner.markOutcomeStoredInRegistry(of: outcome.id, token: outcome.token) }
+        // Stored outcomes may now be evicted. Make sure that a turn or a maintenance run follows soon to write the
+        // eviction entries.
         if hasMoreToDecide { scheduleTurn() } else { maintenance.shortenIntervalIfBusy(on: self) }
     }
 
-    func rewriteOutcomes() {
-        owner.rewriteOutcomes()
+    func rewriteOutcomesToRegistry() {
+        owner.queueOutcomesForRegistryRewrite()
         scheduleTurn()
     }
 }

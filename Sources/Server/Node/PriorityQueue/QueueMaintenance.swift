@@ -13,7 +13,7 @@ final class QueueMaintenance: @unchecked Sendable {
     /// Whether the timer uses the longer interval because the node was idle when the timer was set.
     private var isSlow = false
     private var stableClock = StableWallClock()
-    /// The load that was last passed to gossip.
+    /// The load that was last passed to gossip. Nil forces the next load to be published.
     private var publishedLoad: LoadDigest?
 
     init(_ node: NodeContext) { self.node = node }
@@ -23,31 +23,34 @@ final class QueueMaintenance: @unchecked Sendable {
 
     func stop() { timer?.cancel() }
 
-    /// Runs periodic work: maintains replicas, verifies doubtful leases, expires requests and data, and publishes the
-    /// load.
+    /// Runs the periodic work: maintains replicas, checks that other nodes still hold their leases, expires requests
+    /// and data, and publishes the load to gossip.
     func run(on queue: isolated OwnedQueue) {
         guard !queue.isStopped else { return }
         if let view = queue.view {
             let isLinked: (NodeName) -> Bool = { self.node.links.isLinked($0) }
-            let replicas = queue.placement.candidates(in: view)
+            let replicas = queue.placement.replicaCandidates(in: view)
             queue.owner.performMaintenance(
-                candidates: replicas.alive, suspects: replicas.suspect, successors: queue.placement.successors,
-                // A draining node hands over to a backup replica, so it needs one even with a replica count of 1.
-                copies: max(Int(view.settings.copies), queue.isDraining ? 2 : 1), at: node.now, isLinked: isLinked,
+                replicaCandidates: replicas.alive, suspectedMembers: replicas.suspect,
+                nextPrimaries: queue.placement.successors,
+                // A draining node hands its ledgers over to backup replicas, so it needs a backup even if the
+                // configured replica count is 1.
+                targetCopyCount: max(Int(view.settings.copies), queue.isDraining ? 2 : 1), at: node.now,
+                isLinked: isLinked,
                 roundTripAllowance: { self.node.links.roundTripTimes.requestLatencyAllowance(to: $0) },
                 into: &queue.effects)
-            queue.demoteDeposedLedgers()
-            queue.reportUnreadableLedgers(view)
+            queue.convertDeposedLedgersToReplicas()
+            queue.reportUnreadableLedgers(in: view)
             for (holder, attempts) in queue.owner.unverifiedLeasesByHolder() {
                 queue.thieves.verifyLeases(attempts, of: holder, on: queue)
             }
         }
         node.health.logWarningChanges(on: queue)
-        queue.commits.failExpired(at: node.now)
+        queue.commits.failExpiredRequests(at: node.now)
         queue.placement.endStartupIfReplicated(on: queue)
         let wallClock = wallClock
         queue.owner.evictExcessDeadLetters(wallClock: wallClock)
-        queue.owner.sampleDrainRate(at: node.now)
+        queue.owner.sampleTaskFinishRate(at: node.now)
         queue.owner.evictExpiredOutcomes(wallClock: wallClock)
         let canReachAllOwners =
             queue.isAuthoritative
@@ -55,15 +58,17 @@ final class QueueMaintenance: @unchecked Sendable {
                 == true
         queue.owner.expireAbandonedSignals(
             areAllOwnersReachable: canReachAllOwners, at: node.now, timestamp: node.timestamp)
-        publishLoad(on: queue)
+        publishLoadToGossip(from: queue)
         queue.scheduleTurn()
-        setTimer(on: queue)
+        scheduleNextRun(on: queue)
     }
 
     /// Switches to the short maintenance interval if the node is no longer idle.
-    func shortenIntervalIfBusy(on queue: isolated OwnedQueue) { if isSlow, !isIdle(queue) { setTimer(on: queue) } }
+    func shortenIntervalIfBusy(on queue: isolated OwnedQueue) {
+        if isSlow, !isIdle(queue) { scheduleNextRun(on: queue) }
+    }
 
-    private func setTimer(on queue: isolated OwnedQueue) {
+    private func scheduleNextRun(on queue: isolated OwnedQueue) {
         timer?.cancel()
         isSlow = isIdle(queue)
         timer = node.scheduler.schedule(
@@ -73,7 +78,8 @@ final class QueueMaintenance: @unchecked Sendable {
         }
     }
 
-    /// Returns whether no work is in progress on this node. Any event that changes this triggers a turn.
+    /// Returns whether no work is in progress on this node. Any event that creates work also schedules a queue turn,
+    /// which restores the short maintenance interval.
     private func isIdle(_ queue: isolated OwnedQueue) -> Bool {
         queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining
             && queue.owner.isIdle { node.links.isLinked($0) }
@@ -81,19 +87,19 @@ final class QueueMaintenance: @unchecked Sendable {
             && !queue.owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)
     }
 
-    func publishLoad(on queue: isolated OwnedQueue) {
-        let load = queue.loadDigest()
+    func publishLoadToGossip(from queue: isolated OwnedQueue) {
+        let load = queue.currentLoadDigest()
         guard load != publishedLoad else { return }
         publishedLoad = load
         node.components.membership.onLoop { $0.handle(.loadChanged(load)) }
     }
 
-    /// Makes the next `publishLoad` pass the load to gossip even if the load is unchanged.
+    /// Makes the next call to `publishLoadToGossip` publish the load even if the load is unchanged.
     func invalidatePublishedLoad() { publishedLoad = nil }
 }
 
 extension Limits {
-    /// The interval at which replicas, doubtful leases and the published load are maintained.
+    /// The interval at which a busy node maintains its replicas, verifies leases and publishes its load.
     static let maintenanceInterval = Duration.milliseconds(100)
     /// The maintenance interval while the node is idle.
     static let idleMaintenanceInterval = Duration.milliseconds(500)

@@ -14,10 +14,11 @@ final class SubmissionBatches: @unchecked Sendable {
 
     var isEmpty: Bool { batches.isEmpty }
 
-    /// Queues a submission for which `home` has reserved capacity. `done` is called once, after the last part.
-    func add(
-        _ specs: [TaskSpec], ids: [TaskID], to home: LedgerID?,
-        _ done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
+    /// Queues a large submission for which capacity is already reserved in this node's ledger. `completion` is called
+    /// once, after the last part.
+    func enqueueBatch(
+        _ specs: [TaskSpec], ids: [TaskID], ledger home: LedgerID?,
+        completion done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
         batches.append(Batch(home: home, specs: specs[...], ids: ids[...], done: done))
     }
@@ -33,8 +34,9 @@ final class SubmissionBatches: @unchecked Sendable {
     func acceptNextPart(on queue: isolated OwnedQueue) {
         guard var batch = batches.popFirst() else { return }
         guard queue.owner.home == batch.home, !queue.owner.isPaused else {
-            // The parts that were already accepted may survive in a ledger that another node now owns.
-            queue.owner.releaseReservation(batch.specs)
+            // Report the batch as unconfirmed instead of rejected, because its earlier parts may survive in a ledger
+            // that another node now owns.
+            queue.owner.releaseReservedCapacity(for: batch.specs)
             return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
         }
         let part = Array(batch.specs.prefix(Limits.acceptedPerTurn))
@@ -45,36 +47,44 @@ final class SubmissionBatches: @unchecked Sendable {
         let request = queue.commits.nextRequestNumber()
         do throws(OwnerRejection) {
             _ = try queue.owner.submit(
-                part, ids: ids, request: request, at: node.now, microseconds: node.scheduler.microsecondsSince1970,
+                part, ids: ids, requestID: request, at: node.now,
+                microsecondsSinceEpoch: node.scheduler.microsecondsSince1970,
                 hasReservation: true)
         } catch {
-            queue.owner.releaseReservation(batch.specs)
+            queue.owner.releaseReservedCapacity(for: batch.specs)
             return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
         }
         guard batch.specs.isEmpty else { return batches.prepend(batch) }
-        queue.placement.whenReplicated(request, in: batch.home, on: queue) { [batch] isCommitted in
+        queue.placement.whenReplicated(requestNumber: request, in: batch.home, on: queue) { [batch] isCommitted in
             guard isCommitted else { return batch.done(.failure(.unconfirmed(batch.accepted))) }
-            self.sendReceipts(batch, Receipts(), on: queue)
+            self.buildAndSendReceipts(for: batch, accumulatingIn: Receipts(), on: queue)
         }
     }
 
-    /// Builds the receipts of a committed batch, one part per step, and then completes the batch.
-    private func sendReceipts(_ batch: Batch, _ receipts: Receipts, on queue: isolated OwnedQueue) {
+    /// Builds the per-task receipts of a committed batch over several event loop steps, and then passes them to the
+    /// batch's completion.
+    private func buildAndSendReceipts(
+        for batch: Batch, accumulatingIn receipts: Receipts, on queue: isolated OwnedQueue
+    ) {
         receipts.tasks += queue.makeReceipts(
             for: batch.accepted.dropFirst(receipts.tasks.count).prefix(Limits.acceptedPerTurn))
         guard receipts.tasks.count < batch.accepted.count else { return batch.done(.success(receipts.tasks)) }
-        node.scheduler.execute { [self] in queue.onLoop { sendReceipts(batch, receipts, on: $0) } }
+        node.scheduler.execute { [self] in
+            queue.onLoop { buildAndSendReceipts(for: batch, accumulatingIn: receipts, on: $0) }
+        }
     }
 }
 
-/// The receipts built so far for a large batch. Accessed only on the event loop.
+/// The per-task receipts that have been built so far for the response to a large batch. Accessed only on the event
+/// loop.
 private final class Receipts: @unchecked Sendable {
     var tasks: [AcceptedTask] = []
 }
 
 /// A submission that is too large for one step and is accepted in parts. Accessed only on the event loop.
 private struct Batch: @unchecked Sendable {
-    /// The ledger that accepts the whole batch.
+    /// The ledger that must accept all parts of the batch: this node's own ledger when the batch arrived, or nil if it
+    /// had none.
     let home: LedgerID?
     var specs: ArraySlice<TaskSpec>
     var ids: ArraySlice<TaskID>

@@ -2,11 +2,12 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Lends credits for the rate-limited and concurrency-limited queues whose home is this node, by driving `QueueHome`.
+/// Enforces the cluster-wide rate and concurrency limits of the queues that this node coordinates. Other nodes request
+/// credits here, and each credit allows one task to start. The decisions are made by the `QueueHome` state machine.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class CreditLender: @unchecked Sendable {
-    /// The queue and the owner of a pending credit claim.
+    /// Identifies a pending credit request by its queue and the requesting node.
     private struct Claimant: Hashable {
         var queue: String
         var owner: NodeID
@@ -17,9 +18,9 @@ final class CreditLender: @unchecked Sendable {
     private let node: NodeContext
     private let alarm: Alarm<Instant>
     private var home = QueueHome()
-    /// The terms of the ledgers that make this node the home of a queue.
-    private var homeTerms: [LedgerID: Term] = [:]  // Bound: one entry per ledger of the view.
-    private var claimants: [Claimant: (number: UInt64, reply: Reply)] = [:]  // Bound: one entry per configured queue and owner.
+    /// The current term of each ledger through which this node coordinates the limits of a queue.
+    private var homeTerms: [LedgerID: Term] = [:]  // Bound: at most one entry per ledger of the view.
+    private var claimants: [Claimant: (number: UInt64, reply: Reply)] = [:]  // Bound: at most one entry per limited queue and node.
 
     init(_ node: NodeContext) {
         self.node = node
@@ -29,18 +30,19 @@ final class CreditLender: @unchecked Sendable {
     func stop() { alarm.cancel() }
 
     func install(_ view: View) {
-        var decisions: [QueueHome.Response] = []
+        var responses: [QueueHome.Response] = []
         home.install(
-            updateHomeRules(for: view),
-            ledgers: Dictionary(
+            refreshCoordinatedQueueLimits(for: view),
+            ledgerTerms: Dictionary(
                 view.ledgers.filter(view.isAvailable).map { ($0.id, $0.term) }, uniquingKeysWith: { first, _ in first }),
-            listed: Set(view.ledgers.map(\.id)), members: Set(view.members.map(\.id)), at: node.now, into: &decisions)
-        sendCreditGrants(decisions)
+            listedLedgers: Set(view.ledgers.map(\.id)), members: Set(view.members.map(\.id)), at: node.now,
+            into: &responses)
+        sendCreditGrants(responses)
     }
 
-    /// Returns the limits of the queues whose home is this node. Resets the home if a ledger's term changed, because
-    /// state from an earlier term is invalid.
-    private func updateHomeRules(for view: View) -> [String: QueueHome.Rules] {
+    /// Returns the rate and concurrency limits of the queues that this node coordinates in `view`. Resets all credit
+    /// state if the term of one of their ledgers changed, because state from an earlier term is invalid.
+    private func refreshCoordinatedQueueLimits(for view: View) -> [String: QueueHome.Rules] {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         var rules: [String: QueueHome.Rules] = [:]
         var terms: [LedgerID: Term] = [:]
@@ -52,17 +54,17 @@ final class CreditLender: @unchecked Sendable {
             rules[queue.name] = QueueHome.Rules(rate: queue.rate, concurrency: queue.concurrency)
         }
         if terms != homeTerms {
-            // Resetting all queues is acceptable, because term changes are rare and an empty home is only briefly
-            // slower.
+            // Reset the state of all queues, not only the affected ones. Term changes are rare, and a reset slows task
+            // starts only briefly.
             if terms.contains(where: { homeTerms[$0.key] != nil && homeTerms[$0.key] != $0.value }) {
-                clearQueueHomeState()
+                resetCreditsAndRejectPendingRequests()
             }
             homeTerms = terms
         }
         return rules
     }
 
-    private func clearQueueHomeState() {
+    private func resetCreditsAndRejectPendingRequests() {
         home.clear()
         for claimant in claimants.keys.sorted(by: { ($0.queue, $0.owner) < ($1.queue, $1.owner) }) {
             guard let waiting = claimants.removeValue(forKey: claimant) else { continue }
@@ -70,22 +72,22 @@ final class CreditLender: @unchecked Sendable {
         }
     }
 
-    func grantCredits(for claim: CreditRequest, to owner: NodeID, _ reply: @escaping Reply) {
-        let claimant = Claimant(queue: claim.queue, owner: owner)
+    func grantCredits(for request: CreditRequest, to owner: NodeID, _ reply: @escaping Reply) {
+        let claimant = Claimant(queue: request.queue, owner: owner)
         if let earlier = claimants[claimant] {
-            guard earlier.number < claim.number else {
-                return reply(CreditGrant(number: claim.number, credits: 0, shortage: .noHome))
+            guard earlier.number < request.number else {
+                return reply(CreditGrant(number: request.number, credits: 0, shortage: .noHome))
             }
             earlier.reply(CreditGrant(number: earlier.number, credits: 0, shortage: .noHome))
         }
-        claimants[claimant] = (claim.number, reply)
-        var decisions: [QueueHome.Response] = []
-        home.receive(claim, by: owner, at: node.now, into: &decisions)
-        sendCreditGrants(decisions)
+        claimants[claimant] = (request.number, reply)
+        var responses: [QueueHome.Response] = []
+        home.receive(request, from: owner, at: node.now, into: &responses)
+        sendCreditGrants(responses)
     }
 
-    private func sendCreditGrants(_ decisions: [QueueHome.Response]) {
-        for decision in decisions {
+    private func sendCreditGrants(_ responses: [QueueHome.Response]) {
+        for decision in responses {
             let claimant = Claimant(queue: decision.queue, owner: decision.owner)
             guard let waiting = claimants[claimant], waiting.number == decision.grant.number else { continue }
             claimants[claimant] = nil
@@ -93,9 +95,9 @@ final class CreditLender: @unchecked Sendable {
         }
         guard let due = home.nextDeadline else { return }
         alarm.set(for: due, after: max(due - node.now, .microseconds(100))) { [self] in
-            var decisions: [QueueHome.Response] = []
-            home.serveAllWaiters(at: node.now, into: &decisions)
-            sendCreditGrants(decisions)
+            var responses: [QueueHome.Response] = []
+            home.respondToAllWaitingOwners(at: node.now, into: &responses)
+            sendCreditGrants(responses)
         }
     }
 }

@@ -3,7 +3,8 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Applies queue and task type settings to this node, both as an owner of tasks and as the home of queues.
+/// Applies queue and task type settings to this node's tasks. Also requests and grants credits, each of which allows
+/// one task of a rate-limited or concurrency-limited queue to start.
 extension OwnedQueue {
     func installSettings(of view: View) {
         owner.setQueueRules(queueRules(in: view))
@@ -47,55 +48,65 @@ extension OwnedQueue {
 
     // MARK: Lending credits
 
-    /// Handles a credit claim from a peer or from this node. `reply` is called once, within about
-    /// `Limits.creditWaitTimeout`.
+    /// Handles a request for credits, each of which allows one task of a limited queue to start. `reply` is called
+    /// once, within about `Limits.creditWaitTimeout`.
     ///
-    /// A node lends nothing unless it is certain to be the home and the ledger's fencing delay has ended, because
-    /// another node may still be lending.
+    /// This node grants nothing unless it is certain that it coordinates the queue's limits, and the wait after a
+    /// failover has ended. Until then, the previous coordinator may still be granting credits.
     func handleCreditRequest(
-        _ claim: CreditRequest, from owner: NodeID, _ reply: @escaping @Sendable (CreditGrant) -> Void
+        _ request: CreditRequest, from owner: NodeID, _ reply: @escaping @Sendable (CreditGrant) -> Void
     ) {
-        guard let view, claim.view == view.number, isAuthoritative, !isDraining,
-            let ledger = view.homeLedger(ofQueue: claim.queue),
-            self.owner.term(of: ledger.id) == ledger.term, self.owner.fencedUntil(ledger.id) == nil
-        else { return reply(CreditGrant(number: claim.number, credits: 0, shortage: .noHome)) }
-        node.lender.grantCredits(for: claim, to: owner, reply)
+        guard let view, request.view == view.number, isAuthoritative, !isDraining,
+            let ledger = view.homeLedger(ofQueue: request.queue),
+            self.owner.term(of: ledger.id) == ledger.term, self.owner.fencingDelayEnd(of: ledger.id) == nil
+        else { return reply(CreditGrant(number: request.number, credits: 0, shortage: .noHome)) }
+        node.lender.grantCredits(for: request, to: owner, reply)
     }
 
     // MARK: Claiming credits
 
-    /// Requests credits from the homes of the limited queues that have ready tasks.
+    /// Requests credits (permissions to start one task) for each limited queue that has ready tasks, from the node that
+    /// coordinates that queue's limits.
     ///
-    /// - Parameter spare: The number of tasks that could start now.
-    func sendCreditRequests(for spare: Int) {
+    /// - Parameter startCapacity: The number of tasks that could start now.
+    func sendCreditRequests(startCapacity: Int) {
         guard let view else { return }
-        let sent = node.now
-        for var claim in owner.takeCreditRequests(spare: spare, at: sent) {
-            claim.view = view.number
-            let (queue, number) = (claim.queue, claim.number)
+        let requestedAt = node.now
+        for var request in owner.takeCreditRequests(spareCapacity: startCapacity, at: requestedAt) {
+            request.view = view.number
+            let (queue, requestNumber) = (request.queue, request.number)
             guard let ledger = view.homeLedger(ofQueue: queue), view.isAvailable(ledger) else {
-                owner.receive(nil, of: queue, number: number, sent: sent, at: sent)
+                owner.receive(
+                    nil, forQueue: queue, requestNumber: requestNumber, requestSentAt: requestedAt, at: requestedAt)
                 continue
             }
             guard let home = node.nodeID(named: ledger.primary.name) else {
-                owner.receive(nil, of: queue, number: number, sent: sent, at: sent)
+                owner.receive(
+                    nil, forQueue: queue, requestNumber: requestNumber, requestSentAt: requestedAt, at: requestedAt)
                 continue
             }
-            let sendClaim = { @Sendable [self, claim] in
-                node.rpc.call(.requestCredits, claim, at: home, within: Limits.creditWaitTimeout * 2) { [self] result in
-                    let loan = node.valueOrLog(
+            let sendClaim = { @Sendable [self, request] in
+                node.rpc.call(.requestCredits, request, at: home, within: Limits.creditWaitTimeout * 2) {
+                    [self] result in
+                    let grant = node.valueOrLogError(
                         result, at: .request,
-                        "the rate and concurrency limit check for queue \(queue) will be retried")
-                    onLoop { $0.handleCreditGrant(loan, of: queue, number, sent) }
+                        effect: "the rate and concurrency limit check for queue \(queue) will be retried")
+                    onLoop {
+                        $0.applyCreditGrant(
+                            grant, forQueue: queue, requestNumber: requestNumber, requestedAt: requestedAt)
+                    }
                 }
             }
-            // Defer a claim to this node itself, because the reply could otherwise arrive in the middle of this turn.
+            // If this node is the recipient, defer the request, because the reply would otherwise arrive in the middle
+            // of this turn.
             if home == node.identity { node.scheduler.execute(sendClaim) } else { sendClaim() }
         }
     }
 
-    private func handleCreditGrant(_ loan: CreditGrant?, of queue: String, _ number: UInt64, _ sent: Instant) {
-        owner.receive(loan, of: queue, number: number, sent: sent, at: node.now)
+    private func applyCreditGrant(
+        _ grant: CreditGrant?, forQueue queue: String, requestNumber: UInt64, requestedAt: Instant
+    ) {
+        owner.receive(grant, forQueue: queue, requestNumber: requestNumber, requestSentAt: requestedAt, at: node.now)
         scheduleTurn()
     }
 }

@@ -12,17 +12,20 @@ struct WaitReasonResolver: Sendable {
     private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
 
-    /// Returns the counts of waiting tasks from all nodes that responded, with unserved tasks marked as such.
+    /// Returns the counts of waiting tasks from all nodes that responded. Tasks that no node or worker can run get the
+    /// reason `unserved`.
     func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
         let rows = statuses.responses.sorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
         return rows.markingUnserved(unservedKinds(among: rows.presumedServed, from: statuses))
     }
 
-    /// Returns the kinds that no node or worker serves. Other nodes are queried only if this node does not serve all of
-    /// the kinds itself.
+    /// Returns the combinations of queue and task type that no node or worker serves. Other nodes are queried only if
+    /// this node does not serve all of `kinds` itself.
     func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
         let servedQueues = node.configuration.servedQueues
-        let others = kinds.filter { !components.slots.serves($0.type) || !servedQueues.includesQueue($0.queue) }
+        let others = kinds.filter {
+            !components.slots.hasHandler(forTaskType: $0.type) || !servedQueues.includesQueue($0.queue)
+        }
         return others.isEmpty ? [] : unservedKinds(among: others, from: await fanOut.collectStatuses())
     }
 
@@ -42,11 +45,11 @@ struct WaitReasonResolver: Sendable {
         }
     }
 
-    /// Builds the list request for a query. If the query filters by a wait reason that depends on whether a type is
-    /// served, the request includes the unserved kinds.
+    /// Builds the list request for a query. If the query filters by a wait reason that depends on whether a worker
+    /// exists, the request also lists the combinations of queue and task type that nothing serves.
     ///
-    /// - Returns: the request, and the nodes for which the served types are unknown.
-    func listRequest(_ query: TaskQuery, limit: Int) async -> (request: ListRequest, uncertainNodes: [NodeName]) {
+    /// - Returns: The request, and the nodes whose served task types are unknown.
+    func makeListRequest(for query: TaskQuery, limit: Int) async -> (request: ListRequest, uncertainNodes: [NodeName]) {
         var request = ListRequest(query, limit: limit)
         guard let reason = query.waiting, reason.mayBeUnserved || reason == .unserved else { return (request, []) }
         let statuses = await fanOut.collectStatuses()
@@ -56,7 +59,7 @@ struct WaitReasonResolver: Sendable {
     }
 
     /// Replaces the owner's wait reason with `unserved` for tasks that no node or worker serves.
-    func markUnserved(_ tasks: inout [TaskSnapshot]) async {
+    func markUnservedTasks(in tasks: inout [TaskSnapshot]) async {
         let unserved = await unservedKinds(among: Set(tasks.filter { $0.waiting?.mayBeUnserved == true }.map(\.kind)))
         for index in tasks.indices where tasks[index].waiting?.mayBeUnserved == true {
             if unserved.contains(tasks[index].kind) { tasks[index].waiting = .unserved }
@@ -64,9 +67,9 @@ struct WaitReasonResolver: Sendable {
     }
 
     /// Converts the wait cause that an owner reports into the wait reason that clients see.
-    func waitReason(_ cause: WaitCause, of task: TaskSnapshot) async -> WaitReason? {
+    func waitReason(for cause: WaitCause, of task: TaskSnapshot) async -> WaitReason? {
         var tasks = [task]
-        let queue = node.settings?.queue(task.spec.queue)
+        let queue = node.settings?.queueSettings(named: task.spec.queue)
         tasks[0].waiting =
             switch cause {
             case .ended, .running, .granted: nil
@@ -79,7 +82,7 @@ struct WaitReasonResolver: Sendable {
             case .breakerOpen: .breaker
             case .awaitingIsolation, .behind, .next: queue?.rate != nil || queue?.concurrency != nil ? .limit : .free
             }
-        await markUnserved(&tasks)
+        await markUnservedTasks(in: &tasks)
         return tasks[0].waiting
     }
 }
@@ -92,7 +95,8 @@ extension NodeStatuses {
 }
 
 extension [WaitingTasks] {
-    /// The task kinds that, according to their owners, only wait for a slot.
+    /// The combinations of queue and task type whose tasks appear to wait only for a free slot. The nodes that reported
+    /// them do not know whether any node or worker serves them.
     var presumedServed: Set<TaskKind> { Set(filter(\.reason.mayBeUnserved).compactMap(\.kind)) }
 
     func markingUnserved(_ unserved: Set<TaskKind>) -> [WaitingTasks] {

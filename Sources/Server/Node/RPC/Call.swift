@@ -3,7 +3,8 @@ import ApusWire
 
 /// Determines which nodes may send a message.
 enum SenderPolicy: Sendable {
-    /// Any node whose hello names this cluster. A joining node needs these messages before gossip has reported it.
+    /// Any node whose handshake names this cluster. Used for the messages that a joining node must send before gossip
+    /// has reported it.
     case anyNode
     /// Members, and also nodes that gossip reports as alive, which may still be joining.
     case knownPeers
@@ -14,14 +15,14 @@ enum SenderPolicy: Sendable {
 /// The definition of an RPC between nodes: its tag, its permitted senders, the codecs of its request and reply, and its
 /// handler.
 ///
-/// `RPCClient.call` sends a request and waits for the reply, and `RPCClient.notify` sends a one-way message.
+/// `RPCClient.call` sends a request and waits for the reply, and `RPCClient.notifyInBatches` sends a one-way message.
 /// `CallTable` lists all calls.
 ///
 /// Size: each feature defines its RPCs in an extension beside the code that sends and handles them. These extensions
 /// add only static definitions, and no state or behavior.
 struct Call<Request: Sendable, Reply: Sendable>: Sendable {
-    /// Receives the handler's reply. Nil means that the outcome is unknown: no reply is sent, and a remote caller times
-    /// out.
+    /// A callback that receives the handler's reply. Nil means that the outcome is unknown: no reply is sent, and a
+    /// remote caller times out.
     typealias Completion = @Sendable (Reply?) -> Void
 
     let tag: MessageTag
@@ -40,8 +41,8 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
         self.init(tag, from: senderPolicy, request, reply, deferredBy: actor) { $3(handler($0, $1, $2)) }
     }
 
-    /// Defines a call to which `actor` replies asynchronously. The handler may omit the reply if only remote nodes make
-    /// the call, because they have a timeout.
+    /// Defines a call to which `actor` replies asynchronously. The handler must always call its completion if this node
+    /// can make the call to itself, because only remote calls have a timeout.
     init<Target: Actor>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
         deferredBy actor: @escaping @Sendable (NodeComponents) -> Target,

@@ -33,7 +33,7 @@ struct Codec<Value>: Sendable {
         var reader = ByteReader(frame.body, now: now)
         do {
             let value = try read(&reader)
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
             return value
         } catch {
             throw error as? WireError ?? .invalid("\(Value.self)")
@@ -41,9 +41,11 @@ struct Codec<Value>: Sendable {
     }
 
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
-    static func array<Element>(of element: Codec<Element>, upTo limit: Int, _ field: String) -> Codec<[Element]> {
-        Codec<[Element]>({ $0.writeArray($1, element.write) }) { reader in
-            try (0..<reader.readCount(upTo: limit, field)).map { _ in try element.read(&reader) }
+    static func array<Element>(of elementCodec: Codec<Element>, upTo maxCount: Int, fieldName: String) -> Codec<
+        [Element]
+    > {
+        Codec<[Element]>({ $0.writeArray($1, elementCodec.write) }) { reader in
+            try (0..<reader.readCount(upTo: maxCount, fieldName)).map { _ in try elementCodec.read(&reader) }
         }
     }
 }

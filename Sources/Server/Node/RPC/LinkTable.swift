@@ -8,12 +8,12 @@ import Synchronization
 /// closes.
 final class LinkTable: Sendable {
     private struct State {
-        var peers: [NodeName: NodeID] = [:]  // Bound: one entry per member.
-        var stores: [NodeName: StoreID] = [:]  // Bound: one entry per member.
+        var peers: [NodeName: NodeID] = [:]  // Bound: at most one entry per member.
+        var stores: [NodeName: StoreID] = [:]  // Bound: at most one entry per member.
         /// The process at the other end of each open link.
-        var links: [NodeName: NodeID] = [:]  // Bound: one entry per member.
+        var links: [NodeName: NodeID] = [:]  // Bound: at most one entry per member.
         /// Peers that should be linked but are not, with the time since which the link has been missing.
-        var unlinked: [NodeID: Instant] = [:]  // Bound: one entry per member.
+        var unlinked: [NodeID: Instant] = [:]  // Bound: at most one entry per member.
         /// The time at which each link was last lost. Entries expire, because nodes may use a new name on each start
         /// and only recent losses matter.
         var lostLinks = Table<NodeName, Instant>(
@@ -35,7 +35,7 @@ final class LinkTable: Sendable {
     /// The processes that this node should be linked to, by name.
     var peers: [NodeName: NodeID] { state.withLock { $0.peers } }
 
-    /// Returns the store ID of the process that currently has this name.
+    /// Returns the ID of the data store of the peer that currently has this name, or nil if there is no such peer.
     func storeID(of name: NodeName) -> StoreID? { state.withLock { $0.stores[name] } }
 
     /// Replaces the processes that this node should be linked to, and their store IDs.
@@ -66,14 +66,15 @@ final class LinkTable: Sendable {
     var changeCount: UInt64 { state.withLock { $0.changeCount } }
 
     /// Returns the time since which the link to `process` has been missing, or nil if the link is up or not needed.
-    func unlinkedSince(_ process: NodeID) -> Instant? { state.withLock { $0.unlinked[process] } }
+    func linkOutageStart(to process: NodeID) -> Instant? { state.withLock { $0.unlinked[process] } }
 
-    /// Returns when a process with this name last closed its link without a goodbye.
+    /// Returns the last time at which a peer with this name closed its connection unexpectedly. Nil if that has not
+    /// happened within the last hour.
     func lastLinkLossTime(to name: NodeName) -> Instant? {
         state.withLock { [now = clock.now] in $0.lostLinks.value(of: name, at: now) }
     }
 
-    func recordLinkUp(_ id: NodeID) {
+    func recordLinkUp(to id: NodeID) {
         state.withLock { state in
             state.links[id.name] = id
             state.unlinked[id] = nil
@@ -83,19 +84,19 @@ final class LinkTable: Sendable {
 
     /// Records that the link to a peer is down.
     ///
-    /// - Parameter isLost: Whether the peer closed the link without a goodbye.
-    func recordLinkDown(_ id: NodeID, isLost: Bool) {
+    /// - Parameter wasUnexpected: Whether the peer closed the connection without announcing it first.
+    func recordLinkDown(to id: NodeID, wasUnexpected: Bool) {
         state.withLock { [now = clock.now] state in
-            if isLost { state.lostLinks.set(id.name, to: now, at: now) }
+            if wasUnexpected { state.lostLinks.set(id.name, to: now, at: now) }
             if state.links[id.name] == id { state.links[id.name] = nil }
             if state.peers[id.name] == id { state.unlinked[id] = now }
             state.changeCount += 1
         }
     }
 
-    /// Returns a linked peer that may relay messages to `target`, or nil if there is none. Successive calls rotate
-    /// among the linked peers, because any of them may lack a link to the target too.
-    func nextRelay(to target: NodeID) -> NodeID? {
+    /// Returns a connected peer to use as a relay to `target`, or nil if there is none. Successive calls rotate among
+    /// the connected peers, because any one of them may be unable to reach `target`.
+    func nextRelayNode(to target: NodeID) -> NodeID? {
         state.withLock { state in
             let candidates = state.peers.values.filter { $0 != target && state.links[$0.name] == $0 }.sorted()
             guard !candidates.isEmpty else { return nil }

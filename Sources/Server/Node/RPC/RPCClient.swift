@@ -27,7 +27,8 @@ struct RPCClient: Sendable {
             guard let peer = node.links.peers[name] else { return .failure(.unknownPeer) }
             return await self.call(call, request, of: peer, within: timeout)
         }
-        return Self.localResult(await node.awaitOnLoop { [self] in callLocally(call, request, $0) })
+        return Self.resultOfLocalCall(
+            reply: await node.awaitCallbackOnLoop { [self] in callLocally(call, request, $0) })
     }
 
     /// Sends a request to a specific remote process, and waits for the reply.
@@ -37,27 +38,30 @@ struct RPCClient: Sendable {
     ) async -> Result<Reply, PeerError> {
         let frame = encodeFrame(call.request, call.tag, request)
         return decodeReply(
-            await node.awaitOnLoop { [self] in self.sendRequest(frame, to: peer, within: timeout, $0) }, call,
+            await node.awaitCallbackOnLoop { [self] in self.sendRequest(frame, to: peer, within: timeout, $0) },
+            to: call,
             from: peer)
     }
 
     /// Sends a request to all other nodes concurrently.
     ///
-    /// - Parameter featureLevel: nodes with a lower feature level are skipped and reported as missing. See
-    ///   `peerSupports`.
-    /// - Returns: the responses, and the nodes that did not respond.
+    /// - Parameter requiredFeatureLevel: Nodes with a lower feature level are skipped and reported as missing.
+    /// - Returns: The responses, and the nodes that did not respond.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callPeers<Request, Reply>(
-        _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, featureLevel: UInt64 = 0
+        _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, requiredFeatureLevel: UInt64 = 0
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
-        let reachable = await node.awaitOnLoop { [self] in $0(Set(node.links.peers.values.filter(isReachable))) }
+        let reachable = await node.awaitCallbackOnLoop { [self] in $0(Set(node.links.peers.values.filter(isReachable)))
+        }
         return await withTaskGroup(of: (NodeName, Reply?).self) { group in
             for (name, peer) in node.links.peers.sorted(by: { $0.key < $1.key }) {
                 group.addTask { [self] in
                     guard reachable.contains(peer) else { return (name, nil) }
-                    if featureLevel > 0, await !peerSupports(name, featureLevel: featureLevel) { return (name, nil) }
+                    if requiredFeatureLevel > 0, await !peerSupports(name, featureLevel: requiredFeatureLevel) {
+                        return (name, nil)
+                    }
                     let response = await self.call(call, request, of: peer, within: timeout)
-                    return (name, node.valueOrLog(response, at: .request, "the report omits \(name)"))
+                    return (name, node.valueOrLogError(response, at: .request, effect: "the report omits \(name)"))
                 }
             }
             var responses: [NodeName: Reply] = [:]
@@ -69,10 +73,12 @@ struct RPCClient: Sendable {
         }
     }
 
-    /// Returns whether a node understands the requests of `featureLevel`. An older version would not even reject them,
-    /// so the caller would wait until its timeout.
+    /// Returns whether a node understands the requests of `featureLevel`. An older version never responds to a request
+    /// that it does not know, so the caller would wait until its timeout.
     func peerSupports(_ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel) async -> Bool {
-        await node.awaitOnLoop { [self] in node.featureLevels.checkSupport(name, featureLevel: featureLevel, $0) }
+        await node.awaitCallbackOnLoop { [self] in
+            node.featureLevels.queryWhetherPeer(name, supportsFeatureLevel: featureLevel, completion: $0)
+        }
     }
 
     // MARK: Callable only on the event loop
@@ -85,10 +91,10 @@ struct RPCClient: Sendable {
         _ completion: @escaping @Sendable (Result<Reply, PeerError>) -> Void
     ) {
         guard process != node.identity else {
-            return callLocally(call, request) { completion(Self.localResult($0)) }
+            return callLocally(call, request) { completion(Self.resultOfLocalCall(reply: $0)) }
         }
         self.sendRequest(encodeFrame(call.request, call.tag, request), to: process, within: timeout) { [self] in
-            completion(decodeReply($0, call, from: process))
+            completion(decodeReply($0, to: call, from: process))
         }
     }
 
@@ -98,20 +104,21 @@ struct RPCClient: Sendable {
     @discardableResult
     func notify<Content>(_ call: Call<Content, Void>, _ content: Content, to process: NodeID) -> Bool {
         guard process != node.identity else {
-            callLocally(call, content) { _ in }  // Dropped: a one-way message has no reply.
+            callLocally(call, content) { _ in }  // Dropped: the reply, which is empty for a one-way message.
             return true
         }
         return sendMessage(encodeFrame(call.request, call.tag, content), to: process)
     }
 
-    /// Sends `all` in as many one-way messages as `bound` requires.
+    /// Sends `elements` as one-way messages, split into batches that each fit `batchLimit`. Returns false if any batch
+    /// certainly will not arrive.
     @discardableResult
-    func notify<Element>(
-        _ call: Call<[Element], Void>, _ all: [Element], to process: NodeID, within bound: Bound,
-        _ cost: (Element) -> Int
+    func notifyInBatches<Element>(
+        _ call: Call<[Element], Void>, _ elements: [Element], to process: NodeID, batchLimit: Bound,
+        byteCount: (Element) -> Int
     ) -> Bool {
         var isSent = true
-        for part in all.splitIntoBatches(within: bound, cost: cost) {
+        for part in elements.splitIntoBatches(within: batchLimit, byteSize: byteCount) {
             isSent = notify(call, Array(part), to: process) && isSent
         }
         return isSent
@@ -124,7 +131,7 @@ struct RPCClient: Sendable {
             within: .seconds(1) + node.links.roundTripTimes.longestAllowance
         ) {
             [self] result in
-            _ = node.valueOrLog(result, at: .request, "the message to \(address) will be resent")
+            _ = node.valueOrLogError(result, at: .request, effect: "the message to \(address) will be resent")
         }
     }
 
@@ -139,7 +146,7 @@ struct RPCClient: Sendable {
                 _ = try codec.decode(frame, at: node.now)
             } catch {
                 node.components.node.requestStop(
-                    "internal error: encoded a `\(tag)` message that cannot be decoded: \(error)")
+                    reason: "internal error: encoded a `\(tag)` message that cannot be decoded: \(error)")
             }
         }
         return frame
@@ -163,7 +170,7 @@ struct RPCClient: Sendable {
         }
     }
 
-    private static func localResult<Reply>(_ reply: Reply?) -> Result<Reply, PeerError> {
+    private static func resultOfLocalCall<Reply>(reply: Reply?) -> Result<Reply, PeerError> {
         reply.map { .success($0) } ?? .failure(.timedOut(sent: true))
     }
 
@@ -171,7 +178,7 @@ struct RPCClient: Sendable {
     /// unknown.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     private func decodeReply<Request, Reply>(
-        _ response: Result<Frame, PeerError>, _ call: Call<Request, Reply>, from peer: NodeID
+        _ response: Result<Frame, PeerError>, to call: Call<Request, Reply>, from peer: NodeID
     ) -> Result<Reply, PeerError> {
         response.flatMap { frame in
             do throws(WireError) {

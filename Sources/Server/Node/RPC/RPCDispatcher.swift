@@ -25,14 +25,14 @@ final class RPCDispatcher: PeerDelegate {
     init(_ node: NodeContext) { self.node = node }
 
     func received(request frame: Frame, from peer: NodeID, reply: @escaping PeerReply) {
-        dispatchFrame(frame, peer, reply)
+        dispatchFrame(frame, from: peer, reply: reply)
     }
-    func received(message frame: Frame, from peer: NodeID) { dispatchFrame(frame, peer, nil) }
+    func received(message frame: Frame, from peer: NodeID) { dispatchFrame(frame, from: peer, reply: nil) }
 
-    private func dispatchFrame(_ frame: Frame, _ peer: NodeID, _ reply: PeerReply?) {
+    private func dispatchFrame(_ frame: Frame, from peer: NodeID, reply: PeerReply?) {
         do throws(WireError) {
             let row = try CallTable.row(of: frame)
-            guard isSenderAllowed(peer, for: row) else { return rejectMessage(peer, row.tag, reply) }
+            guard isSenderAllowed(peer, for: row) else { return rejectMessage(from: peer, tag: row.tag, reply: reply) }
             guard let suspects = node.platform.suspects else { return try row.dispatch(frame, node, peer, reply) }
             let isDispatched = try suspects.handleMessageUnlessSuspect(
                 digest: WorkDigest.compute(frame, from: peer.name)
@@ -63,7 +63,7 @@ final class RPCDispatcher: PeerDelegate {
     /// way to check a sender.
     private func isKnownPeer(_ peer: NodeID) -> Bool { node.nodeID(named: peer.name) == peer }
 
-    private func rejectMessage(_ peer: NodeID, _ tag: MessageTag, _ reply: PeerReply?) {
+    private func rejectMessage(from peer: NodeID, tag: MessageTag, reply: PeerReply?) {
         reply?(RemoteError.notMember(peer.name, rejectedBy: node.name).frame)
         // Log only at debug level, because a joining node may send too early, and a removed node may not know of its
         // removal yet.
@@ -89,33 +89,33 @@ final class RPCDispatcher: PeerDelegate {
 
     private var components: NodeComponents { node.components }
 
-    func linkUp(_ peer: NodeID, version: UInt16) {
-        node.logger.debug("peer connected", metadata: ["peer": "\(peer)", "version": "\(version)"])
-        node.links.recordLinkUp(peer)
+    func linkDidOpen(to peer: NodeID, protocolVersion: UInt16) {
+        node.logger.debug("peer connected", metadata: ["peer": "\(peer)", "version": "\(protocolVersion)"])
+        node.links.recordLinkUp(to: peer)
         node.links.missing.recordLinkUp(to: peer.name)
-        node.platform.suspects?.updateInvestigations { $0.remove(peer) }
-        // The capabilities must be the first message on a new connection, because they determine which tasks the peer
-        // grants to this node.
+        node.platform.suspects?.updateInvestigations { $0.removeInvestigation(of: peer) }
+        // Send this node's task types and queues first, because the peer needs them to decide which tasks this node may
+        // run.
         node.rpc.notify(
             .capabilities, NodeCapabilities(types: components.slots.taskTypes, queues: node.configuration.servedQueues),
             to: peer)
         components.workerRequests.onLoop { $0.sendTypes(to: peer) }
-        node.fence.handleLinkUp()
-        node.views.replan()
-        components.slots.onLoop { $0.handlePeersChange() }
+        node.fence.requestPermitIfInvalid()
+        node.views.planNextViewIfNeeded()
+        components.slots.onLoop { $0.refreshStealVictims() }
         components.queue.onLoop { $0.scheduleTurn() }
     }
 
-    func linkDown(_ peer: NodeID, _ reason: LinkEnd) {
+    func linkDidClose(to peer: NodeID, reason: LinkEnd) {
         node.logger.info("peer disconnected", metadata: ["peer": "\(peer)", "reason": "\(reason)"])
-        node.links.recordLinkDown(peer, isLost: reason == .lost)
-        node.links.missing.recordLinkDown(to: peer.name, reason, at: node.now)
+        node.links.recordLinkDown(to: peer, wasUnexpected: reason == .lost)
+        node.links.missing.recordLinkDown(to: peer.name, reason: reason, at: node.now)
         // Mark the peer's tasks as crash suspects first, because the steps below may start the same tasks on this node.
         if reason != .goodbye, reason != .closed {
-            node.reportCrashSuspects(of: peer, isLost: reason == .lost)
+            node.reportCrashSuspects(of: peer, wasClosedByPeer: reason == .lost)
         }
-        components.queue.onLoop { $0.handleLinkDown(peer) }
-        components.slots.onLoop { $0.handlePeersChange() }
+        components.queue.onLoop { $0.handleLinkDown(to: peer) }
+        components.slots.onLoop { $0.refreshStealVictims() }
         components.membership.onLoop { $0.handle(.connectionLost(peer)) }
     }
 
@@ -129,9 +129,9 @@ final class RPCDispatcher: PeerDelegate {
         case .accepted: node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
         case .acceptedEnded(let peer, let reason):
             node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
-            if reason == .lost { node.reportCrashSuspects(of: peer, isLost: true, isInbound: true) }
+            if reason == .lost { node.reportCrashSuspects(of: peer, wasClosedByPeer: true, isInboundLink: true) }
         case .dialFailed(let peer, let reason):
-            node.links.missing.recordLinkDown(to: peer.id.name, reason, at: node.now)
+            node.links.missing.recordLinkDown(to: peer.id.name, reason: reason, at: node.now)
             node.logger.warning(
                 "cannot connect to a peer",
                 metadata: ["peer": "\(peer.id)", "address": "\(peer.address)", "reason": "\(reason.explanation)"])
@@ -139,11 +139,12 @@ final class RPCDispatcher: PeerDelegate {
             if reason == .overCapacity { node.unauthenticatedPeers.recordRejectedConnection(at: node.now) }
             node.ignore(
                 "rejected a peer connection from \(address): \(reason.explanation)", at: .link,
-                "the connection was closed",
+                effect: "the connection was closed",
                 raisesWarning: false)
         case .acceptFailed(let reason):
             node.ignore(
-                "cannot accept peer connections: \(reason)", at: .link, "other nodes cannot connect to this node")
+                "cannot accept peer connections: \(reason)", at: .link,
+                effect: "other nodes cannot connect to this node")
         }
     }
 }

@@ -2,11 +2,11 @@ import ApusPeers
 import ApusPrimitives
 import ApusWire
 
-/// A message that a third node relays, because two nodes exchange gossip but have had no TCP connection for 1 s, for
-/// example because of a firewall. Without the relay, tasks that one of the nodes runs for the other would stay
+/// A message that a third node relays between two nodes that exchange gossip but have had no TCP connection for 1 s,
+/// for example because of a firewall. Without the relay, tasks that one of the nodes runs for the other would stay
 /// `processing` until the connection returns.
 ///
-/// Replication is never relayed. The view assigns another secondary instead.
+/// Replication is never relayed. A new view assigns another backup replica instead.
 struct RelayedMessage: Hashable, Sendable {
     var origin: NodeID
     var target: NodeID
@@ -67,7 +67,7 @@ extension RPCClient {
     /// Returns a connected peer that can probably relay to `process`. Returns nil if `process` is directly connected,
     /// is not alive, or lost its connection only just now. Call on the event loop.
     private func relayNode(for process: NodeID) -> NodeID? {
-        guard !node.links.isLinked(process), let since = node.links.unlinkedSince(process),
+        guard !node.links.isLinked(process), let since = node.links.linkOutageStart(to: process),
             node.now - since >= Limits.relayDelay
         else {
             return nil
@@ -75,7 +75,7 @@ extension RPCClient {
         let isAlive = node.components.membership.onLoop {
             $0.members.contains { $0.id == process && $0.state == .alive }
         }
-        return isAlive ? node.links.nextRelay(to: process) : nil
+        return isAlive ? node.links.nextRelayNode(to: process) : nil
     }
 
     /// Returns whether a request may reach `process`, directly or through a relay. Call on the event loop.
@@ -111,15 +111,16 @@ extension RPCClient {
             within: Limits.relayDelay + node.links.roundTripTimes.requestLatencyAllowance(to: relay.name)
         ) {
             [self] result in
-            _ = node.valueOrLog(result, at: .request, "a message relayed to \(process.name) may have been lost")
+            _ = node.valueOrLogError(
+                result, at: .request, effect: "a message relayed to \(process.name) may have been lost")
         }
         return true
     }
 
     /// Extracts the target's reply from a relay node's reply.
-    private func unwrapRelayedReply(_ outer: Frame) -> Result<Frame, PeerError> {
-        // Dropped: the caller sees an undecodable reply as a timeout.
-        guard let frame = try? Codec<Frame>.frame.decode(outer, at: node.now) else {
+    private func unwrapRelayedReply(_ relayReply: Frame) -> Result<Frame, PeerError> {
+        // Dropped: the decoding error. It is reported as a timeout, because the request's outcome is unknown.
+        guard let frame = try? Codec<Frame>.frame.decode(relayReply, at: node.now) else {
             return .failure(.timedOut(sent: true))
         }
         return RemoteError(frame).map { .failure(.refused($0)) } ?? .success(frame)

@@ -10,19 +10,20 @@ final class RoundTripTimes: Sendable {
     /// start.
     private static let tripsPerRequest = 4
 
-    private let roundTrips = Mutex<[NodeName: Duration]>([:])  // Bound: one entry per member.
+    private let roundTrips = Mutex<[NodeName: Duration]>([:])  // Bound: at most `Limits.members` entries.
 
     /// Records a measurement. An increase applies immediately, and a decrease is smoothed.
-    func record(_ duration: Duration, to name: NodeName) {
+    func recordRoundTrip(_ duration: Duration, to name: NodeName) {
         roundTrips.withLock { trips in
-            // Nodes may use a new name on each start, so the table must be bounded.
+            // Clear the table when it is full. Nodes may use a new name on each start, so it could otherwise grow
+            // forever.
             if trips.count >= Limits.members, trips[name] == nil { trips = [:] }
             trips[name] = max(duration, ((trips[name] ?? .zero) * 7 + duration) / 8)
         }
     }
 
-    func roundTrip(to name: NodeName) -> Duration { roundTrips.withLock { $0[name] ?? .zero } }
-    func requestLatencyAllowance(to name: NodeName) -> Duration { roundTrip(to: name) * Self.tripsPerRequest }
+    func roundTripTime(to name: NodeName) -> Duration { roundTrips.withLock { $0[name] ?? .zero } }
+    func requestLatencyAllowance(to name: NodeName) -> Duration { roundTripTime(to: name) * Self.tripsPerRequest }
     /// The longest round-trip time, for requests whose recipient is not yet known.
     var longest: Duration { roundTrips.withLock { $0.values.max() ?? .zero } }
     var longestAllowance: Duration { longest * Self.tripsPerRequest }

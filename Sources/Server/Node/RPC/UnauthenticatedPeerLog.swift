@@ -29,7 +29,7 @@ final class UnauthenticatedPeerLog: Sendable {
     }
 
     /// Describes the suspicious activity in the last minute, or returns nil if there was none.
-    func recentActivity(at now: Instant) -> String? {
+    func recentActivityDescription(at now: Instant) -> String? {
         let state = state.withLock { $0 }
         if let rejectedCommand = state.rejectedCommand, now - rejectedCommand.at < Limits.unauthenticatedPeerWindow {
             return "rejected an administrative command from \(rejectedCommand.from), which is not a cluster member"

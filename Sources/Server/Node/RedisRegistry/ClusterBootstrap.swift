@@ -3,9 +3,10 @@ import ApusRegistry
 
 /// Decides whether a node without a view bootstraps a new cluster.
 ///
-/// With a registry, the node must win the founder claim. Without one, the node must have no seeds, or else it must be
-/// the first seed, reach a majority of the seeds, and have seen no cluster for a while. The majority prevents a first
-/// seed that restarts with an empty disk during a partition from bootstrapping a second cluster.
+/// With a registry, the node must win the founder claim, a short-lived lock in Redis. Without a registry, a node that
+/// has no seeds bootstraps at once. A node with seeds must be the first seed, reach a majority of the seeds, and have
+/// seen no cluster for a while. The majority prevents a first seed that restarts with an empty disk during a partition
+/// from bootstrapping a second cluster.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class ClusterBootstrap: @unchecked Sendable {
@@ -14,13 +15,15 @@ final class ClusterBootstrap: @unchecked Sendable {
     let candidate: ClusterID
     private let startedAt: Instant
     private var hasSeenCluster = false
-    /// The earliest time at which this node may have won its current claim. Nil if it has no claim.
+    /// The time at which this node first requested its current claim in Redis to bootstrap the cluster. The claim
+    /// cannot have been granted earlier. Nil if the node has no claim.
     private var claimedAt: Instant?
-    /// The cluster that the registry lists, until this node has joined it.
+    /// The existing cluster that the registry lists and that this node is waiting to join. Nil if there is none or the
+    /// node has joined.
     private var awaitedCluster: ClusterID?
     private(set) var hasLoggedAwaitedCluster = false
-    /// The earliest time for a founder claim. The registry may have been emptied while a cluster is running, and its
-    /// members need time to register again.
+    /// The earliest time at which this node may claim the right to bootstrap a cluster. The registry may have been
+    /// emptied while a cluster is running, and that cluster's members need time to register again.
     private var earliestClaim = Instant.distantFuture
 
     init(_ node: NodeContext, candidate: ClusterID) {
@@ -29,18 +32,18 @@ final class ClusterBootstrap: @unchecked Sendable {
         startedAt = node.now
     }
 
-    func handleRegistryConnected() {
+    func delayBootstrapAfterRegistryConnects() {
         earliestClaim = node.now + Limits.registryRepopulationDelay
     }
 
-    /// Records that the registry lists a member of an existing cluster. The record persists even if the registry is
-    /// emptied.
+    /// Records that the registry lists a member of an existing cluster. This node then never bootstraps a cluster, even
+    /// if the registry is emptied later.
     func recordExistingCluster(_ cluster: ClusterID?) {
         hasSeenCluster = true
         if !hasJoined { awaitedCluster = cluster }
     }
 
-    func handleClusterJoined() {
+    func markClusterJoined() {
         hasJoined = true
         awaitedCluster = nil
         hasLoggedAwaitedCluster = false
@@ -51,8 +54,8 @@ final class ClusterBootstrap: @unchecked Sendable {
         if node.registry.storesResults {
             guard node.registry.isConnected, node.now >= earliestClaim else { return }
             if claimedAt.map({ node.now - $0 > Limits.founderTTL + .seconds(1) }) ?? true { claimedAt = node.now }
-            node.registry.claimFounder(candidate, ttl: Limits.founderTTL) { [self] result in
-                handleClaimResult(result)
+            node.registry.proposeClusterID(candidate, ttl: Limits.founderTTL) { [self] result in
+                bootstrapIfClaimWasWon(result)
             }
         } else {
             let count = node.seeds.count
@@ -79,25 +82,27 @@ final class ClusterBootstrap: @unchecked Sendable {
         return hasSeenCluster
     }
 
-    private func handleClaimResult(_ result: Result<FounderClaim, RegistryError>) {
+    private func bootstrapIfClaimWasWon(_ result: Result<FounderClaim, RegistryError>) {
         switch result {
         case .success(let claim) where claim.id == candidate:
-            // If this process was paused, its claim may be about to expire.
+            // Bootstrap only if the claim is recent. If this process was paused, the claim may be about to expire.
             if !knowsCluster, let claimedAt, node.now - claimedAt < Limits.founderClaimValidity {
                 node.views.bootstrapCluster(candidate)
             }
         case .success(let claim):
             claimedAt = nil
-            // The other founder may exit before it bootstraps. Another node can then claim once its claim has expired.
+            // Another node holds the claim. Wait for its cluster only once that cluster is confirmed, because the node
+            // may exit before it bootstraps, and its claim then expires.
             guard claim.isConfirmed else { return }
             // Remember the cluster even if the registry loses its data.
             hasSeenCluster = true
             awaitedCluster = claim.id
-        case .failure(let error): node.components.registry.onLoop { $0.recordWriteResult(.cluster, .failure(error)) }
+        case .failure(let error):
+            node.components.registry.onLoop { $0.recordWriteResult(of: .cluster, result: .failure(error)) }
         }
     }
 
-    func logAwaitedCluster() {
+    func warnIfRegisteredClusterIsUnreachable() {
         guard let awaitedCluster, !hasLoggedAwaitedCluster, node.now - startedAt > .seconds(10) else { return }
         hasLoggedAwaitedCluster = true
         node.logger.warning(
@@ -110,9 +115,10 @@ final class ClusterBootstrap: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How long a founder claim lasts before another node may claim.
+    /// How long a node's claim in Redis to bootstrap the cluster lasts. Another node may claim after that.
     static let founderTTL = Duration.seconds(10)
-    /// The part of `founderTTL` during which the founder may still bootstrap.
+    /// How long after requesting its claim a node may still bootstrap the cluster. Shorter than `founderTTL`, so that
+    /// the claim cannot expire during the bootstrap.
     static let founderClaimValidity = Duration.seconds(5)
     /// How long a cluster's members may need to reconnect to the registry, or to notice that it was emptied, and
     /// register again. See `RedisRegistry.Settings`.

@@ -19,7 +19,8 @@ final class OutcomeWriter: @unchecked Sendable {
     private var isBatching = false
     private var waiting: OutcomeQueue
     private(set) var writesInFlight = 0
-    /// Workflows whose steps are not indexed yet. Retried in the next maintenance run.
+    /// Finished workflows that cannot be written yet, because their steps are not indexed. The next maintenance run
+    /// retries them.
     private var incompleteWorkflows: [TaskID] = []
     /// Tasks whose large result could not be fetched. Retried in the next maintenance run.
     private var awaitingResult: [TaskID] = []
@@ -39,7 +40,7 @@ final class OutcomeWriter: @unchecked Sendable {
     func retryDeferredWrites() {
         waiting.requeue(incompleteWorkflows + awaitingResult)
         (incompleteWorkflows, awaitingResult) = ([], [])
-        writeQueued()
+        writeQueuedOutcomes()
     }
 
     func enqueue(_ record: TaskRecord) {
@@ -51,41 +52,41 @@ final class OutcomeWriter: @unchecked Sendable {
     /// Writes after a short delay, or immediately if a batch is full. No client waits for the registry, and batching
     /// saves wakeups on both sides.
     private func scheduleWrite() {
-        guard waiting.count < Limits.outcomeBatchSize else { return writeQueued() }
+        guard waiting.count < Limits.outcomeBatchSize else { return writeQueuedOutcomes() }
         guard !waiting.isEmpty, !isBatching else { return }
         isBatching = true
         _ = node.scheduler.schedule(after: Limits.outcomeBatchDelay) { [self] in
             isBatching = false
-            writeQueued()
+            writeQueuedOutcomes()
         }
     }
 
-    func writeQueued() {
+    func writeQueuedOutcomes() {
         guard node.registry.isConnected, !isStopped, let cluster else { return }
         while writesInFlight < Limits.registryWrites, let id = waiting.popFirst() {
-            guard areStepsKnown(id) else {
+            guard areWorkflowStepsIndexed(for: id) else {
                 incompleteWorkflows.append(id)
                 continue
             }
             guard let record = committedRecord(of: id) else { continue }
             writesInFlight += 1
             if record.detachedResult == nil {
-                writeOutcome(record, record.result, cluster)
+                writeOutcome(of: record, result: record.result, clusterID: cluster)
             } else {
-                fetchResult(record)
+                fetchLargeResultAndWriteOutcome(of: record)
             }
         }
     }
 
     /// Returns false for a workflow whose steps are not indexed yet, which takes a while after a failover.
-    private func areStepsKnown(_ id: TaskID) -> Bool {
+    private func areWorkflowStepsIndexed(for id: TaskID) -> Bool {
         node.components.queue.onLoop { queue in
-            queue.owner.task(id)?.spec.isWorkflow != true || queue.owner.workflowRecords(id) != nil
+            queue.owner.task(id)?.spec.isWorkflow != true || queue.owner.workflowRecords(forRoot: id) != nil
         }
     }
 
-    /// Returns the task if the outcome of its latest run is committed. Otherwise, the task is enqueued again after the
-    /// commit.
+    /// Returns the task if it has finished and its outcome is committed, otherwise nil. A task that is skipped for this
+    /// reason is enqueued again when its outcome commits.
     private func committedRecord(of id: TaskID) -> TaskRecord? {
         node.components.queue.onLoop { queue in
             guard let record = queue.owner.task(id), record.status.isFinal else { return nil }
@@ -93,50 +94,52 @@ final class OutcomeWriter: @unchecked Sendable {
         }
     }
 
-    /// Loads a detached result, because the registry stores the complete document.
-    private func fetchResult(_ record: TaskRecord) {
+    /// Fetches a large result from the nodes that store it, and then writes the task's outcome. The document in the
+    /// registry must contain the whole result.
+    private func fetchLargeResultAndWriteOutcome(of record: TaskRecord) {
         let client = LargeResultClient(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             guard let (id, detached) = record.detachedResult else { return }
-            let loaded = await client.loadLargeResult(id, detached)
-            node.scheduler.execute { self.handleFetchedResult(record, loaded) }
+            let loaded = await client.loadLargeResult(id, location: detached)
+            node.scheduler.execute { self.writeOutcome(of: record, withFetchedResult: loaded) }
         }
     }
 
-    private func handleFetchedResult(_ record: TaskRecord, _ loaded: LoadedResult) {
+    private func writeOutcome(of record: TaskRecord, withFetchedResult loaded: LoadedResult) {
         guard let cluster, !isStopped else { return writesInFlight -= 1 }
         switch loaded {
-        case .available(let result): writeOutcome(record, .inline(result), cluster)
+        case .available(let result): writeOutcome(of: record, result: .inline(result), clusterID: cluster)
         case .lost:
             node.logger.error(
                 "a result is lost, because every disk that stored it is gone", metadata: ["task": "\(record.id)"])
-            writeOutcome(record, nil, cluster)
+            writeOutcome(of: record, result: nil, clusterID: cluster)
         case .unreachable:
             writesInFlight -= 1
-            // The node that stores the result may come back.
+            // Retry later, because the node that stores the result may come back.
             awaitingResult.append(record.id)
         }
     }
 
-    private func writeOutcome(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) {
+    private func writeOutcome(of record: TaskRecord, result: TaskResult?, clusterID cluster: ClusterID) {
         let (id, token) = (record.id, record.resultToken)
-        // The lifetime counts from the task's end, also when the write is late or repeated after a failover.
+        // Subtract the task's age from its TTL. The TTL counts from the task's end, even if the write is late or is
+        // repeated after a failover.
         let now = node.components.queue.onLoop { $0.maintenance.wallClock }
         let age = max(0, record.finishedAt.map { (now - $0).milliseconds } ?? 0)
         let stored = StoredResult(
-            id: id, token: token, document: encodeTaskDocument(record, result, cluster),
+            id: id, token: token, document: encodeTaskDocument(for: record, result: result, clusterID: cluster),
             ttl: .milliseconds(max(1, Int64(clamping: record.spec.resultTTL) - age)))
         node.registry.writeResult(stored) { [self] outcome in
             if case .success(.written) = outcome {
                 memoryEstimate.recordWrite(byteCount: stored.document.count, ttl: stored.ttl, at: node.now)
             }
-            handleWriteResult(id, token, outcome)
+            finishOrRequeueWrite(of: id, token: token, result: outcome)
         }
     }
 
-    private func handleWriteResult(_ id: TaskID, _ token: FencingToken, _ result: Result<WriteOutcome, RegistryError>) {
+    private func finishOrRequeueWrite(of id: TaskID, token: FencingToken, result: Result<WriteOutcome, RegistryError>) {
         writesInFlight -= 1
-        node.components.registry.onLoop { $0.recordWriteResult(.result, result.map { _ in true }) }
+        node.components.registry.onLoop { $0.recordWriteResult(of: .result, result: result.map { _ in true }) }
         switch result {
         case .success:
             if written.isEmpty { node.scheduler.execute { [self] in reportWrittenOutcomes() } }
@@ -157,14 +160,16 @@ final class OutcomeWriter: @unchecked Sendable {
     private func reportWrittenOutcomes() {
         let outcomes = written
         written.removeAll()
-        node.components.queue.onLoop { $0.handleOutcomesStored(outcomes) }
+        node.components.queue.onLoop { $0.markOutcomesStoredInRegistry(outcomes) }
     }
 
     /// Returns the document that `GET /api/tasks/{id}` would return, with the cluster ID as its first field.
-    private func encodeTaskDocument(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) -> [UInt8] {
+    private func encodeTaskDocument(for record: TaskRecord, result: TaskResult?, clusterID cluster: ClusterID)
+        -> [UInt8]
+    {
         let view = node.view
         var snapshot = TaskSnapshot(record, owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
-        // A result in the registry is either inline or lost, never detached.
+        // A document in the registry never refers to a result file. It either contains the result or marks it as lost.
         if let bytes = result?.inline {
             snapshot.result = bytes
             snapshot.detached = nil
@@ -176,24 +181,27 @@ final class OutcomeWriter: @unchecked Sendable {
         else {
             let size = 1024 + record.cost + (result?.byteCount ?? 0)
             let complete =
-                documentPrefix(cluster)
+                jsonPrefix(withClusterID: cluster)
                 + JSONWriter.encodedBytes(of: TaskDocument(snapshot), reserving: size).dropFirst()
             guard complete.count > Limits.registryDocumentBytes else { return complete }
-            // Drop the payload in favor of the result. Earlier releases accepted payloads that leave no space for it.
+            // The document is too large, so omit the payload and keep the result. Earlier releases accepted payloads
+            // that leave no space for a result.
             snapshot.spec.payload = Array("null".utf8)
-            return documentPrefix(cluster) + JSONWriter.encodedBytes(of: TaskDocument(snapshot)).dropFirst()
+            return jsonPrefix(withClusterID: cluster) + JSONWriter.encodedBytes(of: TaskDocument(snapshot)).dropFirst()
         }
         let document = WorkflowDocument(workflow)
-        let complete = documentPrefix(cluster) + JSONWriter.encodedBytes(of: document, reserving: 4096).dropFirst()
+        let complete =
+            jsonPrefix(withClusterID: cluster) + JSONWriter.encodedBytes(of: document, reserving: 4096).dropFirst()
         return complete.count > Limits.registryDocumentBytes
-            ? documentPrefix(cluster) + JSONWriter.encodedBytes(of: document.withoutEdges).dropFirst() : complete
+            ? jsonPrefix(withClusterID: cluster) + JSONWriter.encodedBytes(of: document.withoutEdges).dropFirst()
+            : complete
     }
 
-    private func documentPrefix(_ cluster: ClusterID) -> [UInt8] { Array("{\"cluster\":\"\(cluster)\",".utf8) }
+    private func jsonPrefix(withClusterID cluster: ClusterID) -> [UInt8] { Array("{\"cluster\":\"\(cluster)\",".utf8) }
 }
 
 extension Limits {
-    /// The batch size for outcome writes, and how long the first outcome waits for the batch to fill.
+    /// The number of queued outcomes that triggers a write to the registry without waiting for `outcomeBatchDelay`.
     static let outcomeBatchSize = 64
     static let outcomeBatchDelay = Duration.milliseconds(20)
     /// The maximum number of outcome writes in flight.

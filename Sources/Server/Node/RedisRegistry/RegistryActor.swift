@@ -10,7 +10,7 @@ actor RegistryActor {
 
     private var cluster: ClusterID?
     /// The latest rejection for each kind of write. A successful write clears its entry.
-    private var rejections: [Write: RegistryError] = [:]  // Bound: one entry per kind of write.
+    private var rejections: [Write: RegistryError] = [:]  // Bound: at most one entry per kind of write.
     private var isStarted = false
     private var isStopped = false
     private var timer: (any ScheduledAction)?
@@ -18,7 +18,7 @@ actor RegistryActor {
     nonisolated let outcomes: OutcomeWriter
     /// Why the registry is unreachable. Nil if it is connected or no connection has been attempted.
     private var outage: String?
-    /// The cluster ID stored in the registry, if it differs from this node's cluster.
+    /// The cluster ID stored in the registry if it differs from this node's cluster, otherwise nil.
     private var otherCluster: ClusterID?
 
     init(_ node: NodeContext, candidate: ClusterID) {
@@ -27,8 +27,8 @@ actor RegistryActor {
         outcomes = OutcomeWriter(node)
     }
 
-    /// Whether no outcome is in flight and no other outcome can be written now. Outcomes whose result is unavailable
-    /// are ignored.
+    /// Whether no write of a task outcome to the registry is in flight or can start now. Outcomes whose large result
+    /// cannot be fetched are ignored.
     var isIdle: Bool {
         outcomes.writesInFlight == 0 && (!outcomes.hasMore || !node.registry.isConnected || rejections[.result] != nil)
     }
@@ -49,7 +49,7 @@ actor RegistryActor {
             ?? (node.registry.storesResults ? nil : node.seedBlocker)
     }
 
-    /// A warning about a registry that is reachable but misconfigured. See also `Registry.warning`.
+    /// A warning if the registry is reachable but misconfigured, otherwise nil. See also `Registry.warning`.
     var warning: String? {
         otherCluster.map {
             "Redis is registered to a different cluster with the same name (\($0)), so new nodes join that cluster; "
@@ -73,7 +73,8 @@ actor RegistryActor {
             if case .failure(.unsupported) = result { return }
             guard case .failure(let error) = result, error != .stopped else { return }
             node.ignore(
-                "\(error)", at: .registry, "other nodes will try to contact this node until its Redis entry expires")
+                "\(error)", at: .registry,
+                effect: "other nodes will try to contact this node until its Redis entry expires")
         }
     }
 
@@ -81,19 +82,19 @@ actor RegistryActor {
         node.views.tieBreaker.handleRegistryEvent(event)
         switch event {
         case .connected(let isFresh):
-            bootstrap.handleRegistryConnected()
+            bootstrap.delayBootstrapAfterRegistryConnects()
             outage = nil
             rejections = [:]
             node.logger.info("connected to Redis", metadata: ["fresh": "\(isFresh)"])
-            if let cluster { confirmCluster(cluster) } else { fetchClusterID() }
+            if let cluster { storeOrVerifyClusterID(cluster) } else { fetchClusterID() }
             registerNode()
-            if isFresh { node.components.queue.onLoop { $0.rewriteOutcomes() } }
-            outcomes.writeQueued()
+            if isFresh { node.components.queue.onLoop { $0.rewriteOutcomesToRegistry() } }
+            outcomes.writeQueuedOutcomes()
         case .emptied:
             node.logger.warning("Redis lost its data; rewriting the results that this node still holds")
-            if let cluster { confirmCluster(cluster) }
+            if let cluster { storeOrVerifyClusterID(cluster) }
             registerNode()
-            node.components.queue.onLoop { $0.rewriteOutcomes() }
+            node.components.queue.onLoop { $0.rewriteOutcomesToRegistry() }
         case .disconnected(let error):
             outage = "\(error)"
             node.logger.warning("disconnected from Redis", metadata: ["reason": "\(error)"])
@@ -105,20 +106,20 @@ actor RegistryActor {
     private func fetchClusterID() {
         node.registry.fetchClusterID { [node] result in
             let cluster =
-                node.valueOrLog(
+                node.valueOrLogError(
                     result, at: .registry,
-                    "this node looks for its cluster through the seed addresses only, without Redis") ?? nil
-            node.components.membership.onLoop { $0.handleRegistryClusterID(cluster) }
+                    effect: "this node looks for its cluster through the seed addresses only, without Redis") ?? nil
+            node.components.membership.onLoop { $0.joinCluster(registeredAs: cluster) }
         }
     }
 
     private func runMaintenance() {
         guard !isStopped else { return }
-        if otherCluster != nil, let cluster { confirmCluster(cluster) }
+        if otherCluster != nil, let cluster { storeOrVerifyClusterID(cluster) }
         registerNode()
         discoverMembers()
         bootstrap.bootstrapIfNeeded()
-        bootstrap.logAwaitedCluster()
+        bootstrap.warnIfRegisteredClusterIsUnreachable()
         outcomes.retryDeferredWrites()
         timer = node.scheduler.schedule(after: cluster == nil ? .milliseconds(250) : Limits.registryInterval) {
             [self] in
@@ -133,33 +134,33 @@ actor RegistryActor {
             cluster: cluster, name: identity.name, generation: identity.generation, gossip: node.profile.gossip,
             peer: node.profile.peer, http: node.profile.http)
         node.registry.register(member, ttl: Limits.registryInterval * 4) { [self] result in
-            onLoop { $0.recordWriteResult(.member, result.map { _ in true }) }
+            onLoop { $0.recordWriteResult(of: .member, result: result.map { _ in true }) }
         }
     }
 
     /// Records whether the registry accepted a write. Every failed write is retried later.
-    func recordWriteResult(_ write: Write, _ result: Result<Bool, RegistryError>) {
+    func recordWriteResult(of write: Write, result: Result<Bool, RegistryError>) {
         switch result {
         case .success: rejections[write] = nil
         case .failure(let error):
             if case .refused = error { rejections[write] = error }
             // No extra warning is needed, because `apus status` already reports the registry as disconnected.
-            node.ignore("\(error)", at: .registry, write.effect, raisesWarning: false)
+            node.ignore("\(error)", at: .registry, effect: write.effect, raisesWarning: false)
         }
     }
 
     private func discoverMembers() {
         guard node.registry.isConnected else { return }
-        node.registry.listMembers { [self] result in onLoop { $0.handleMemberListing(result) } }
+        node.registry.listMembers { [self] result in onLoop { $0.contactListedMembers(result) } }
     }
 
-    private func handleMemberListing(_ result: Result<MemberListing, RegistryError>) {
+    private func contactListedMembers(_ result: Result<MemberListing, RegistryError>) {
         switch result {
         case .success(let listing):
             if let error = listing.cleanupError {
                 node.ignore(
                     "\(error)", at: .registry,
-                    "the addresses of removed nodes cannot be deleted from Redis, and will accumulate there")
+                    effect: "the addresses of removed nodes cannot be deleted from Redis, and will accumulate there")
             }
             if let other = listing.members.first(where: { $0.name != node.name && $0.cluster != nil }) {
                 bootstrap.recordExistingCluster(other.cluster)
@@ -167,7 +168,7 @@ actor RegistryActor {
             let seeds = listing.members.filter { $0.name != node.name }.map(\.gossip)
             if !seeds.isEmpty { node.components.membership.onLoop { $0.handle(.join(seeds: seeds)) } }
         case .failure(let error):
-            node.ignore("\(error)", at: .registry, "node discovery will be retried", raisesWarning: false)
+            node.ignore("\(error)", at: .registry, effect: "node discovery will be retried", raisesWarning: false)
         }
     }
 
@@ -175,20 +176,20 @@ actor RegistryActor {
 
     /// Stores the cluster's ID in the registry and registers this node under it. Called when a view of the cluster is
     /// installed.
-    func handleClusterJoined(_ cluster: ClusterID) {
+    func registerAsMember(of cluster: ClusterID) {
         self.cluster = cluster
         outcomes.cluster = cluster
-        bootstrap.handleClusterJoined()
-        confirmCluster(cluster)
+        bootstrap.markClusterJoined()
+        storeOrVerifyClusterID(cluster)
         registerNode()
     }
 
-    private func confirmCluster(_ cluster: ClusterID) {
+    private func storeOrVerifyClusterID(_ cluster: ClusterID) {
         guard node.registry.isConnected else { return }
-        node.registry.confirmCluster(cluster) { [self] result in
+        node.registry.confirmClusterID(cluster) { [self] result in
             onLoop { link in
-                link.recordWriteResult(.cluster, result.map { _ in true })
-                guard case .success(let other) = result else { return }  // Dropped: recorded above.
+                link.recordWriteResult(of: .cluster, result: result.map { _ in true })
+                guard case .success(let other) = result else { return }  // Dropped: the error, which `recordWriteResult` has logged.
                 let hasChanged = link.otherCluster != other
                 link.otherCluster = other == cluster ? nil : other
                 if other != cluster, hasChanged {
@@ -198,7 +199,8 @@ actor RegistryActor {
                     let isAlone = link.node.view?.members.count == 1
                     if isAlone, cluster == link.bootstrap.candidate {
                         link.node.components.node.requestStop(
-                            "this node bootstrapped a new cluster, but one with the same name already exists (\(other)); delete this node's "
+                            reason:
+                                "this node bootstrapped a new cluster, but one with the same name already exists (\(other)); delete this node's "
                                 + "data directory and restart it to join the existing cluster")
                     }
                 }
@@ -208,8 +210,9 @@ actor RegistryActor {
 
     // MARK: Outcomes
 
-    /// Reads the document of a task that no ledger holds any more. The value is nil if the registry has none.
-    func readResult(_ id: TaskID) async -> Result<[UInt8]?, RegistryError> {
+    /// Reads a finished task's JSON document from the registry, for a task that is no longer in any ledger. The value
+    /// is nil if the registry has no such document.
+    func readTaskDocument(_ id: TaskID) async -> Result<[UInt8]?, RegistryError> {
         guard node.registry.storesResults else { return .success(nil) }
         guard node.registry.isConnected else { return .failure(.unavailable("not connected to Redis")) }
         return await withCheckedContinuation { continuation in

@@ -3,7 +3,8 @@ import ApusPrimitives
 /// Estimates the registry memory that outcomes need if tasks keep finishing at the last minute's rate. Each outcome is
 /// stored for its `result_ttl`.
 struct RegistryMemoryEstimate: Sendable {
-    /// The sum of size times TTL, in byte-seconds.
+    /// The sum of size times TTL over the outcomes written in the last minute, in byte-seconds. Nil before the first
+    /// write.
     private var recent: SlidingWindow<Double>?
 
     mutating func recordWrite(byteCount: Int, ttl: Duration, at now: Instant) {

@@ -3,7 +3,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-// RPCs for ledger replication, mainly from primaries to their backup replicas and learners.
+// RPCs for ledger replication, mainly from primaries to their backup replicas and to learners (new replicas that are
+// catching up).
 extension Call {
     /// Appends entries to a replica. The reply is sent once the entries are durable, so it is withheld while the disk
     /// lags.
@@ -21,26 +22,27 @@ extension Call {
         }
     }
 
-    /// Offers entries that only a former primary may have. The reply is true once the current primary has committed
-    /// them.
+    /// Sends a ledger's primary the entries that may exist only on the caller, such as those of a former primary. The
+    /// reply is true once the primary has committed them.
     static var offerEntries: Call<OfferRequest, Bool> {
         .init(.offer, from: .members, .offerRequest, .bool, deferredBy: \.queue) { queue, offer, _, reply in
-            queue.handleAdoptionOffer(offer, reply)
+            queue.adoptEntriesFromReplica(offer, reply: reply)
         }
     }
 
     /// Returns the log positions of the receiving node's replicas, which the voters compare before a failover.
     static var replicaPositions: Call<[LedgerID], [ReplicaPosition]> {
         .init(
-            .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, "ledgers"),
-            .array(of: .replicaPosition, upTo: Limits.ledgers, "positions"), in: \.replicas
+            .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, fieldName: "ledgers"),
+            .array(of: .replicaPosition, upTo: Limits.ledgers, fieldName: "positions"), in: \.replicas
         ) { replicas, ledgers, _ in replicas.logPositions(of: ledgers) }
     }
 
-    /// Transfers keys from their old home to their new home. The reply is true once the keys are bound there.
+    /// Transfers idempotency keys to the ledger that has become responsible for them. The reply is true once that
+    /// ledger has stored the keys.
     static var transferKeys: Call<KeyShipment, Bool> {
         .init(.ship, from: .members, .keyShipment, .bool, deferredBy: \.queue) { queue, shipment, _, reply in
-            queue.handleKeyShipment(shipment, reply)
+            queue.storeTransferredKeys(shipment, replyIsCommitted: reply)
         }
     }
 }

@@ -11,7 +11,8 @@ import ApusViews
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class ReplicaPlacement: @unchecked Sendable {
-    /// The members that can hold replicas, for one view number and membership version.
+    /// The members that can hold replicas. The lists are valid only for the recorded view number and membership
+    /// version.
     struct Candidates {
         fileprivate var view: UInt64
         fileprivate var version: UInt64
@@ -21,8 +22,8 @@ final class ReplicaPlacement: @unchecked Sendable {
 
     private let node: NodeContext
     private var cached: Candidates?
-    /// The successor that the view assigns to each ledger of a departed node.
-    private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: one entry per ledger of the view.
+    /// For each ledger of a departed node, the new node that the view has chosen to take it over.
+    private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: at most one entry per ledger of the view.
     /// The time until which submissions wait for the first replicas of this node's ledger. Nil once the wait is over.
     private var startupDeadline: Instant?
 
@@ -36,8 +37,9 @@ final class ReplicaPlacement: @unchecked Sendable {
 
     // MARK: Candidates
 
-    /// Returns the live and the suspect members that can hold a replica, each ordered by fewest replicas held.
-    func candidates(in view: View) -> Candidates {
+    /// Returns the members that can hold a replica, split into those that gossip reports as alive and as suspect. Each
+    /// list starts with the member that holds the fewest replicas.
+    func replicaCandidates(in view: View) -> Candidates {
         let (members, version) = node.components.membership.onLoop { ($0.members, $0.version) }
         if let cached, cached.view == view.number, cached.version == version { return cached }
         var copies: [NodeName: Int] = [:]
@@ -54,7 +56,7 @@ final class ReplicaPlacement: @unchecked Sendable {
         return found
     }
 
-    func invalidateCandidates() { cached = nil }
+    func invalidateCachedCandidates() { cached = nil }
 
     // MARK: Minimum replicas
 
@@ -67,7 +69,7 @@ final class ReplicaPlacement: @unchecked Sendable {
         guard let deadline = startupDeadline, node.now < deadline, let view = queue.view, queue.owner.home != nil else {
             return false
         }
-        // Gossip knows a peer before a view lists it.
+        // Count peers from gossip, because gossip knows a new peer before a view lists it.
         let available = node.components.membership.onLoop { $0.members }.count {
             $0.state == .alive && !$0.load.isDraining
         }
@@ -81,15 +83,16 @@ final class ReplicaPlacement: @unchecked Sendable {
         }
     }
 
-    /// Waits for the commit of a submission, like `whenCommitted`. `done` receives false if the tasks ended up with
-    /// fewer than `minCopies` replicas.
+    /// Calls `completion` once a submission is committed and replicated. The argument is false if the commit failed or
+    /// the tasks have fewer than `minCopies` replicas.
     func whenReplicated(
-        _ request: UInt64, in ledger: LedgerID?, on queue: isolated OwnedQueue, _ done: @escaping (Bool) -> Void
+        requestNumber: UInt64, in ledger: LedgerID?, on queue: isolated OwnedQueue,
+        completion done: @escaping (Bool) -> Void
     ) {
         guard startupDeadline != nil || node.configuration.minCopies > 1 else {
-            return queue.whenCommitted(request, done)
+            return queue.whenCommitted(requestNumber: requestNumber, done)
         }
-        queue.whenCommitted(request) { [self] isCommitted in
+        queue.whenCommitted(requestNumber: requestNumber) { [self] isCommitted in
             guard isCommitted else { return done(false) }
             respondWhenReplicated(
                 HeldResponse(ledger: ledger, deadline: node.now + Limits.startupResponseDelay, done: done), on: queue)
@@ -105,14 +108,14 @@ final class ReplicaPlacement: @unchecked Sendable {
         let done: (Bool) -> Void
     }
 
-    private func respondWhenReplicated(_ held: HeldResponse, on queue: isolated OwnedQueue) {
-        guard held.ledger == queue.owner.home, awaitsFirstReplicas(on: queue), node.now < held.deadline,
+    private func respondWhenReplicated(_ heldResponse: HeldResponse, on queue: isolated OwnedQueue) {
+        guard heldResponse.ledger == queue.owner.home, awaitsFirstReplicas(on: queue), node.now < heldResponse.deadline,
             !queue.isStopped
         else {
-            return held.done(hasMinimumReplicas(held.ledger, on: queue))
+            return heldResponse.done(hasMinimumReplicas(heldResponse.ledger, on: queue))
         }
         _ = node.scheduler.schedule(after: Limits.ownerRetryDelay) { [self] in
-            queue.onLoop { self.respondWhenReplicated(held, on: $0) }
+            queue.onLoop { self.respondWhenReplicated(heldResponse, on: $0) }
         }
     }
 
@@ -121,7 +124,7 @@ final class ReplicaPlacement: @unchecked Sendable {
 extension Limits {
     /// How long after its start a node waits for the first replicas of its ledger.
     static let startupReplicationWindow = Duration.seconds(30)
-    /// The maximum delay of one response during the startup window. It is shorter than the timeout of a node that
-    /// forwards a submission.
+    /// The longest time that a submission response waits for replicas just after the node starts. This is shorter than
+    /// the timeout of a node that forwards the submission.
     static let startupResponseDelay = Duration.milliseconds(1500)
 }

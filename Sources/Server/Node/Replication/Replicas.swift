@@ -10,26 +10,29 @@ final class Replicas: @unchecked Sendable {
     let node: NodeContext
 
     /// The replicas by ledger ID. Sort the keys before iterating, to keep the order deterministic.
-    private(set) var replicas: [LedgerID: Replica] = [:]  // Bound: the view's ledgers, plus old replicas.
-    /// Replicas of ledgers that this node was the primary of. Entries that may exist only here are offered to the new
+    private(set) var replicas: [LedgerID: Replica] = [:]  // Bound: one entry per current or not yet dropped ledger.
+    /// The ledgers that this node may have been the primary of, and whose last entries it must still send to the new
+    /// primary, because they may exist only here.
+    var pendingOffers: Set<LedgerID> = []  // Bound: at most one entry per key of `replicas`.
+    /// For each ledger, the last sequence number up to which this node has sent its uncommitted entries to the current
     /// primary.
-    var pendingOffers: Set<LedgerID> = []  // Bound: the keys of `replicas`.
-    /// The last sequence number of each tail that was offered to the current primary.
-    private var offeredUpTo: [LedgerID: UInt64] = [:]  // Bound: the keys of `replicas`.
-    /// Orphaned replicas, whose entire contents are being offered. See `Replicas+Orphans`.
-    var orphans: [LedgerID: OrphanedCopy] = [:]  // Bound: the keys of `replicas`.
-    /// The last term in which each ledger is known to have held everything in the local replica.
-    var reconciled: [LedgerID: Term] = [:]  // Bound: one entry per ledger of the view.
-    /// Ledgers with an unreadable journal record. They stay offline until a full copy arrives. See `StoredJournal`.
-    private var closed: [LedgerID: StoredLedgers.Unreadable]  // Bound: the ledgers in the journal.
+    private var offeredUpTo: [LedgerID: UInt64] = [:]  // Bound: at most one entry per key of `replicas`.
+    /// The recovery progress of the replicas that no view lists, whose tasks are being moved to other ledgers. See
+    /// `Replicas+Orphans`.
+    var orphans: [LedgerID: OrphanedCopy] = [:]  // Bound: at most one entry per key of `replicas`.
+    /// For each ledger, the last term in which its primary is known to have had all entries of the local replica.
+    var reconciled: [LedgerID: Term] = [:]  // Bound: at most one entry per ledger of the view.
+    /// The ledgers whose local replica has an unreadable journal record. Such a replica stays offline until a primary
+    /// sends a full copy. See `StoredJournal`.
+    private var closed: [LedgerID: StoredLedgers.Unreadable]  // Bound: at most one entry per ledger in the journal.
     private(set) var view: View?
-    /// The arrival time of the latest part of each incoming full copy.
-    private var receivedAt: [LedgerID: Instant] = [:]  // Bound: the keys of `replicas`.
+    /// For each ledger whose full copy is being received, the arrival time of the latest part.
+    private var receivedAt: [LedgerID: Instant] = [:]  // Bound: at most one entry per key of `replicas`.
 
     /// Creates the replicas.
     ///
     /// - Parameter recovered: The replicas recovered from the journal. This node may have been the primary of some, so
-    ///   their tails are offered as after a failover.
+    ///   their uncommitted entries are sent to the current primaries.
     init(_ node: NodeContext, recovered: [LedgerCopy], closed: [StoredLedgers.Unreadable]) {
         self.node = node
         self.closed = Dictionary(closed.map { ($0.ledger, $0) }, uniquingKeysWith: { first, _ in first })
@@ -67,7 +70,7 @@ final class Replicas: @unchecked Sendable {
         return replicas.values.contains(where: \.isReceiving)
     }
 
-    func write(_ records: [JournalRecord]) {
+    func writeToJournal(_ records: [JournalRecord]) {
         if !records.isEmpty { node.ledgerWriter.write(records) }
     }
 
@@ -76,35 +79,39 @@ final class Replicas: @unchecked Sendable {
     /// Appends entries to a replica, and calls `reply` once the acknowledged state is durable.
     func handle(_ request: AppendRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         guard mayAcceptPrimaryRequest(request.ledger, in: request.term) else { return }
-        let response = updateReplica(request.ledger, forTerm: request.term) { $0.handle(request, into: &$1) }
-        if case .held = response { markReconciled(request.ledger, in: request.term) }
+        let response = applyPrimaryRequest(toReplica: request.ledger, term: request.term) {
+            $0.handle(request, into: &$1)
+        }
+        if case .held = response { markReplicaInSync(request.ledger, in: request.term) }
         replyWhenDurable(response, reply)
     }
 
     func handle(_ request: CopyRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         guard mayAcceptPrimaryRequest(request.ledger, in: request.term) else { return }
         receivedAt[request.ledger] = request.isLast ? nil : node.now
-        let response = updateReplica(request.ledger, forTerm: request.term) { $0.handle(request, into: &$1) }
-        if case .held = response { markReconciled(request.ledger, in: request.term) }
+        let response = applyPrimaryRequest(toReplica: request.ledger, term: request.term) {
+            $0.handle(request, into: &$1)
+        }
+        if case .held = response { markReplicaInSync(request.ledger, in: request.term) }
         replyWhenDurable(response, reply)
     }
 
-    /// Records that the replica matches its primary, which now relies on it. The replica has nothing to offer and must
-    /// not be dropped.
-    private func markReconciled(_ id: LedgerID, in term: Term) {
+    /// Records that the local replica matches its primary's log. The replica then has no entries to send to the
+    /// primary, and must not be dropped, because the primary counts it as a copy.
+    private func markReplicaInSync(_ id: LedgerID, in term: Term) {
         closed[id] = nil
         pendingOffers.remove(id)
         reconciled[id] = term
     }
 
-    /// Returns whether to process a primary's request. The request is ignored if the disk is congested or the replica
-    /// is orphaned, so that the primary picks another backup replica.
+    /// Returns whether to process a primary's request. The request is ignored if the disk is congested, or if the local
+    /// replica's tasks must be recovered first. The primary then picks another backup replica.
     private func mayAcceptPrimaryRequest(_ id: LedgerID, in term: Term) -> Bool {
-        guard orphans[id] == nil, !awaitsView(id, from: term) else { return false }
+        guard orphans[id] == nil, !mustAwaitView(forLedger: id, beforeFollowing: term) else { return false }
         guard node.ledgerWriter.isCongested else { return true }
         node.ignore(
             "the disk of \(node.name) cannot keep up with writes", at: .replica,
-            "other nodes will store their replicas on a different node")
+            effect: "other nodes will store their replicas on a different node")
         return false
     }
 
@@ -113,8 +120,9 @@ final class Replicas: @unchecked Sendable {
         case .held, .sealed, .mismatch:
             node.ledgerWriter.whenDurable { reply(response) }
         case .copying:
-            // Only the last part needs to be durable, but the primary must not send faster than the disk writes.
-            // Otherwise, acknowledgements to other primaries would be delayed, and they would replace this node.
+            // Only the last part of a full copy needs to be durable, but delay the reply while the disk is behind, to
+            // slow the sender down. A disk backlog would delay acknowledgements to other primaries, which would then
+            // replace this node.
             let isBehind = node.ledgerWriter.isBehind
             if isBehind { node.ledgerWriter.whenDurable { reply(response) } } else { reply(response) }
         }
@@ -123,22 +131,22 @@ final class Replicas: @unchecked Sendable {
     /// Applies a primary's request to a replica, creating the replica if needed, and journals the resulting records.
     ///
     /// - Parameter term: The term of the requesting primary.
-    private func updateReplica(
-        _ id: LedgerID, forTerm term: Term, _ change: (inout Replica, inout [JournalRecord]) -> ReplicaReply
+    private func applyPrimaryRequest(
+        toReplica id: LedgerID, term: Term, using applyRequest: (inout Replica, inout [JournalRecord]) -> ReplicaReply
     ) -> ReplicaReply {
-        // A primary never follows another primary. A view must depose it first.
+        // Reject the request if this node is itself the ledger's primary. Only a new view can remove that role.
         if let own = node.components.queue.onLoop({ $0.owner.term(of: id) }) { return .sealed(own) }
         // A ledger that the view no longer lists is permanently gone, so a node that still serves it is outdated.
         if let view, view.ledger(id) == nil, id < view.nextLedger { return .sealed(term.next) }
-        // Seal a new replica with the view's term, so that a deposed primary cannot commit through it. Mutate the
-        // replica in place, because a second reference would copy the whole ledger on every append.
+        // Seal a new replica with the view's term, so that it rejects primaries of earlier terms. Mutate the replica in
+        // place, because a second reference would copy the whole ledger on every append.
         var records: [JournalRecord] = []
-        defer { write(records) }
+        defer { writeToJournal(records) }
         if replicas[id] == nil {
             replicas[id] = Replica(id: id)
-            if let ledger = view?.ledger(id) { replicas[id]?.sealTerm(ledger.term, into: &records) }
+            if let ledger = view?.ledger(id) { replicas[id]?.sealTerms(below: ledger.term, into: &records) }
         }
-        let response = change(&replicas[id, default: Replica(id: id)], &records)
+        let response = applyRequest(&replicas[id, default: Replica(id: id)], &records)
         for record in records { node.history.bufferUntilCommitted(record) { replicas[id]?.copy.state[$0] } }
         node.history.applyCommittedEntries(of: id, upTo: replicas[id]?.copy.committed ?? 0)
         if replicas[id]?.hasSuperseded == true {
@@ -152,137 +160,142 @@ final class Replicas: @unchecked Sendable {
         pendingOffers.remove(id)
         orphans[id] = nil
         guard replicas[id] != nil else { return }
-        write([.dropped(id)])
+        writeToJournal([.dropped(id)])
         node.history.bufferUntilCommitted(.dropped(id)) { _ in nil }
         node.platform.discard(DeferredRelease(replicas.removeValue(forKey: id)))
     }
 
     // MARK: Views
 
-    /// Restores the previous process's view, which may be outdated. Its terms and ledger removals still apply, so that
-    /// a deposed primary cannot commit through a local replica. The current view later decides which replicas are
-    /// needed.
+    /// Restores the view that the previous process stored. The view may be outdated, but its terms and ledger removals
+    /// still apply, so the local replicas reject replaced primaries. No replica is dropped until the current view
+    /// arrives.
     func restoreView(_ view: View) {
         self.view = view
-        sealReplicas(by: view)
+        sealReplicas(withTermsOf: view)
     }
 
-    func sealReplica(_ id: LedgerID, _ term: Term, _ records: inout [JournalRecord]) {
-        replicas[id]?.sealTerm(term, into: &records)
+    func sealReplica(_ id: LedgerID, withTerm term: Term, appendingTo records: inout [JournalRecord]) {
+        replicas[id]?.sealTerms(below: term, into: &records)
     }
 
-    private func sealReplicas(by view: View) {
+    private func sealReplicas(withTermsOf view: View) {
         var records: [JournalRecord] = []
         for id in replicas.keys.sorted() {
-            if let ledger = view.ledger(id) { replicas[id]?.sealTerm(ledger.term, into: &records) }
+            if let ledger = view.ledger(id) { replicas[id]?.sealTerms(below: ledger.term, into: &records) }
         }
-        write(records)
+        writeToJournal(records)
     }
 
-    /// Seals the replicas with the view's terms, and drops the replicas that the view no longer lists once they have
-    /// been offered.
+    /// Applies a new view. The replicas start rejecting primaries of earlier terms. Replicas that the view no longer
+    /// lists are dropped, once any entries that exist only here have been sent to a primary.
     func install(_ view: View) {
         markUnlistedReplicasOrphaned(by: view, after: self.view)
         self.view = view
         reconciled = reconciled.filter { view.ledger($0.key) != nil }
-        for ledger in view.ledgers where ledger.isHeld(by: node.name) { reconciled[ledger.id] = ledger.term }
-        sealReplicas(by: view)
-        recoverStrandedReplicas(view)
+        for ledger in view.ledgers where ledger.hasReplica(on: node.name) { reconciled[ledger.id] = ledger.term }
+        sealReplicas(withTermsOf: view)
+        startRecoveringOrphanedReplicas(in: view)
         for id in replicas.keys.sorted() where view.ledger(id) == nil && id < view.nextLedger && orphans[id] == nil {
             dropReplica(id)
         }
-        // An unreadable replica no longer matters once other nodes have enough replicas.
+        // Stop tracking an unreadable replica once the ledger has enough replicas on other nodes.
         closed = closed.filter { id, _ in
-            view.ledger(id).map { mayPrimaryNeedReplica($0, view) } ?? (id >= view.nextLedger)
+            view.ledger(id).map { mayPrimaryNeedReplica(of: $0, in: view) } ?? (id >= view.nextLedger)
         }
-        // A new primary may not have the entries that the old primary adopted.
+        // Send uncommitted entries from the start again, because a new primary may lack the entries that the old
+        // primary received.
         offeredUpTo.removeAll()
-        for id in pendingOffers.sorted() { offerLogTailToPrimary(id) }
-        dropUnlistedReplicas(view)
+        for id in pendingOffers.sorted() { sendLogTailToPrimary(of: id) }
+        dropReplicas(notListedIn: view)
     }
 
-    /// Drops the unlisted replicas that have nothing to offer and whose ledgers have enough other replicas.
-    private func dropUnlistedReplicas(_ view: View) {
+    /// Drops each local replica that `view` does not list, unless it still has entries to send to the primary or the
+    /// primary may need it.
+    private func dropReplicas(notListedIn view: View) {
         for id in replicas.keys.sorted() where !pendingOffers.contains(id) && orphans[id] == nil {
-            guard let ledger = view.ledger(id), !mayPrimaryNeedReplica(ledger, view) else { continue }
+            guard let ledger = view.ledger(id), !mayPrimaryNeedReplica(of: ledger, in: view) else { continue }
             dropReplica(id)
         }
     }
 
-    /// Returns whether a primary relies on the local replica, or may soon do so.
-    func mayPrimaryNeedReplica(_ ledger: LedgerAssignment, _ view: View) -> Bool {
-        if ledger.isHeld(by: node.name) || shouldKeepSpareReplica(ledger, view) { return true }
-        // A learner is not listed yet, but its primary may rely on its acknowledgements from this term, or from a later
-        // term if this view is outdated.
+    /// Returns whether the ledger's primary counts the local replica as a copy, or may soon do so.
+    func mayPrimaryNeedReplica(of ledger: LedgerAssignment, in view: View) -> Bool {
+        if ledger.hasReplica(on: node.name) || shouldKeepSpareReplica(of: ledger, in: view) { return true }
+        // The view does not list a replica that is still catching up (a learner). Keep the replica if it follows a
+        // primary of this term or a later one, because that primary may rely on its acknowledgements.
         return replicas[ledger.id].map { $0.followedTerm >= ledger.term } ?? false
     }
 
-    /// Returns whether the ledger is under-replicated. An unlisted local replica is then worth keeping: it may soon be
-    /// the last one, and it would catch up quickly as a learner.
-    private func shouldKeepSpareReplica(_ ledger: LedgerAssignment, _ view: View) -> Bool {
+    /// Returns whether to keep a local replica that the view does not list, which is the case while the ledger is
+    /// under-replicated. The replica may soon be the last copy, and it could catch up quickly if it is listed again.
+    private func shouldKeepSpareReplica(of ledger: LedgerAssignment, in view: View) -> Bool {
         ledger.replicas.count < Int(view.settings.copies)
     }
 
-    /// Removes and returns the replica of a ledger that this node becomes the primary of. Returns an empty copy if
-    /// there is none.
-    func takeCopy(of id: LedgerID) -> LedgerCopy {
+    /// Removes and returns the local replica of a ledger, because this node is becoming that ledger's primary. Returns
+    /// an empty copy if there is no local replica.
+    func takeReplicaForPromotion(of id: LedgerID) -> LedgerCopy {
         pendingOffers.remove(id)
         orphans[id] = nil
         return replicas.removeValue(forKey: id)?.copy ?? LedgerCopy(id: id)
     }
 
-    /// Turns a ledger that now has another primary into a backup replica, and offers its tail to that primary.
-    func handleDeposed(_ copy: LedgerCopy) {
+    /// Keeps a ledger that this node no longer owns as a backup replica, and sends its uncommitted entries to the new
+    /// primary.
+    func keepDeposedLedgerAsReplica(_ copy: LedgerCopy) {
         replicas[copy.id] = Replica(copy)
         pendingOffers.insert(copy.id)
-        if let view { recoverStrandedReplicas(view) }
-        offerLogTailToPrimary(copy.id)
+        if let view { startRecoveringOrphanedReplicas(in: view) }
+        sendLogTailToPrimary(of: copy.id)
     }
 
-    /// Offers the entries that may exist only here to the ledger's primary, and retries until the primary confirms
-    /// them.
-    private func offerLogTailToPrimary(_ id: LedgerID) {
+    /// Sends the uncommitted entries, which may exist only on this node, to the ledger's primary. Retries until the
+    /// primary confirms them.
+    private func sendLogTailToPrimary(of id: LedgerID) {
         guard let replica = replicas[id], orphans[id] == nil, let ledger = view?.ledger(id),
             ledger.primary.name != node.name
         else { return }
-        if ledger.isHeld(by: node.name) {
-            // The primary of a listed backup replica detects the difference itself, and takes the tail.
+        if ledger.hasReplica(on: node.name) {
+            // Send nothing if the view lists this node as a backup replica. The primary then detects the extra entries
+            // during replication and fetches them.
             pendingOffers.remove(id)
             return
         }
         let tail = replica.uncommittedEntries(after: offeredUpTo[id] ?? 0)
-        guard let end = tail.entries.last?.position.sequence else { return finishOffer(id) }
-        guard let primary = node.links.peers[ledger.primary.name] else { return retryOffer(id) }
+        guard let lastSentSequence = tail.entries.last?.position.sequence else { return finishSendingLogTail(of: id) }
+        guard let primary = node.links.peers[ledger.primary.name] else { return retrySendingLogTail(of: id) }
         let request = OfferRequest(ledger: id, tail: tail.entries)
         node.rpc.call(.offerEntries, request, at: primary, within: .seconds(2)) { [self] result in
-            handleOfferResponse(id, upTo: end, isComplete: tail.isWhole, result)
+            continueSendingLogTail(of: id, sentUpTo: lastSentSequence, isLastPart: tail.isWhole, result: result)
         }
     }
 
-    /// Handles the primary's response to an offer. A long tail takes several rounds.
-    private func handleOfferResponse(
-        _ id: LedgerID, upTo end: UInt64, isComplete: Bool, _ result: Result<Bool, PeerError>
+    /// Handles the primary's response to one part of this node's uncommitted entries: sends the next part, retries, or
+    /// finishes.
+    private func continueSendingLogTail(
+        of id: LedgerID, sentUpTo lastSentSequence: UInt64, isLastPart: Bool, result: Result<Bool, PeerError>
     ) {
         guard pendingOffers.contains(id) else { return }
-        guard case .success(true) = result else { return retryOffer(id) }
-        if isComplete {
-            finishOffer(id)
+        guard case .success(true) = result else { return retrySendingLogTail(of: id) }
+        if isLastPart {
+            finishSendingLogTail(of: id)
         } else {
-            offeredUpTo[id] = end
-            offerLogTailToPrimary(id)
+            offeredUpTo[id] = lastSentSequence
+            sendLogTailToPrimary(of: id)
         }
     }
 
-    private func finishOffer(_ id: LedgerID) {
+    private func finishSendingLogTail(of id: LedgerID) {
         pendingOffers.remove(id)
-        guard let view, let ledger = view.ledger(id), shouldKeepSpareReplica(ledger, view) else {
+        guard let view, let ledger = view.ledger(id), shouldKeepSpareReplica(of: ledger, in: view) else {
             return dropReplica(id)
         }
     }
 
-    private func retryOffer(_ id: LedgerID) {
+    private func retrySendingLogTail(of id: LedgerID) {
         _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in
-            if pendingOffers.contains(id) { offerLogTailToPrimary(id) }
+            if pendingOffers.contains(id) { sendLogTailToPrimary(of: id) }
         }
     }
 

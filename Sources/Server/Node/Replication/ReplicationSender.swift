@@ -15,18 +15,22 @@ final class ReplicationSender: @unchecked Sendable {
     private var rejections = Table<NodeName, (ledger: LedgerID, reason: String)>(
         "refusing_replicas", limit: Limits.members, age: Limits.replicaRejectionRetention, whenFull: .dropOldest)
     /// The error of the latest request to each replica, if that request failed.
-    private var errors: [NodeName: PeerError] = [:]  // Bound: one entry per member.
-    /// The view in which each replica's replacement was requested.
-    private var replacedReplicas: [NodeName: UInt64] = [:]  // Bound: one entry per member.
+    private var errors: [NodeName: PeerError] = [:]  // Bound: at most `Limits.members` entries.
+    /// For each backup replica, the number of the view in which this node last requested its replacement.
+    private var replacedReplicas: [NodeName: UInt64] = [:]  // Bound: at most one entry per member.
 
     init(_ node: NodeContext) { self.node = node }
 
     func perform(_ effect: ReplicationEffect, on queue: isolated OwnedQueue) {
         switch effect {
         case .append(let request, let holder, let epoch):
-            sendToReplica(holder, .appendEntries, request, of: request.ledger, epoch, within: .seconds(2), on: queue)
+            sendToReplica(
+                holder, call: .appendEntries, request: request, ledger: request.ledger, epoch: epoch,
+                within: .seconds(2), on: queue)
         case .copy(let request, let holder, let epoch):
-            sendToReplica(holder, .copyLedger, request, of: request.ledger, epoch, within: .seconds(10), on: queue)
+            sendToReplica(
+                holder, call: .copyLedger, request: request, ledger: request.ledger, epoch: epoch, within: .seconds(10),
+                on: queue)
         case .requestPromotion(let ledger, let term, let learner, let view):
             queue.notifyVoters(
                 .promoteLearner(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
@@ -34,63 +38,65 @@ final class ReplicationSender: @unchecked Sendable {
             queue.notifyVoters(
                 .promotionFailed(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
         case .unreachable(let ledger, let term, let backup, let view):
-            logReplicaReplacement(backup.name, of: ledger, in: view)
+            logReplicaReplacement(backup.name, of: ledger, inView: view)
             queue.notifyVoters(.unreachable(UnreachableBackup(ledger: ledger, view: view, term: term, backup: backup)))
         }
     }
 
-    /// Sends a replication request, but only to the process that has the listed store. A node that restarted with an
-    /// empty store must not acknowledge entries on behalf of the lost replica.
+    /// Sends a replication request, but only if the target node still has the data store that the view lists. A node
+    /// that restarted with an empty disk must not acknowledge entries on behalf of the lost replica.
     private func sendToReplica<Request>(
-        _ holder: StoreHolder, _ call: Call<Request, ReplicaReply>, _ request: Request, of ledger: LedgerID,
-        _ epoch: UInt32, within limit: Duration, on queue: isolated OwnedQueue
+        _ holder: StoreHolder, call: Call<Request, ReplicaReply>, request: Request, ledger: LedgerID,
+        epoch: UInt32, within timeout: Duration, on queue: isolated OwnedQueue
     ) {
         let name = holder.name
         guard let id = node.links.peers[name], node.links.storeID(of: name) == holder.store else {
             // Delay the failure, or the request would be repeated in the same turn.
             _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
-                queue.onLoop { $0.owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: $0.node.now) }
+                queue.onLoop {
+                    $0.owner.handleReplicationRequestFailure(of: ledger, toReplica: name, epoch: epoch, at: $0.node.now)
+                }
             }
             return
         }
         let begin = node.now
-        node.rpc.call(call, request, at: id, within: limit) { [self] result in
+        node.rpc.call(call, request, at: id, within: timeout) { [self] result in
             if case .success(.held) = result { node.meters.onLoop.replication.add(node.now - begin) }
             queue.onLoop { queue in
                 if errors.count >= Limits.members { errors = [:] }
                 errors[name] = if case .failure(let error) = result { error } else { nil }
                 guard case .failure(.refused(let remoteError)) = result else {
-                    return handleReplicaReply(result, of: ledger, name, epoch, on: queue)
+                    return handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: queue)
                 }
-                recordReplicaRejection(ledger, by: name, remoteError)
+                recordReplicaRejection(ofLedger: ledger, by: name, error: remoteError)
                 // Delay the failure, or the same request would be rejected again in the same turn.
                 _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
-                    queue.onLoop { self.handleReplicaReply(result, of: ledger, name, epoch, on: $0) }
+                    queue.onLoop { self.handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: $0) }
                 }
             }
         }
     }
 
     private func handleReplicaReply(
-        _ result: Result<ReplicaReply, PeerError>, of ledger: LedgerID, _ name: NodeName, _ epoch: UInt32,
+        _ result: Result<ReplicaReply, PeerError>, ledger: LedgerID, from name: NodeName, epoch: UInt32,
         on queue: isolated OwnedQueue
     ) {
         if case .success(let reply) = result {
-            queue.owner.handle(
-                reply, of: ledger, from: name, epoch: epoch, at: node.now, into: &queue.effects)
-            queue.demoteDeposedLedgers()
+            queue.owner.handleReplicaReply(
+                reply, of: ledger, fromReplica: name, epoch: epoch, at: node.now, into: &queue.effects)
+            queue.convertDeposedLedgersToReplicas()
         } else {
-            // There was no valid response. The primary finds out what arrived when it next queries the replica's
-            // position.
-            queue.owner.handleRequestFailure(of: ledger, to: name, epoch: epoch, at: node.now)
+            // There was no valid response, so it is unknown which entries arrived. The next query of the replica's log
+            // position resolves that.
+            queue.owner.handleReplicationRequestFailure(of: ledger, toReplica: name, epoch: epoch, at: node.now)
         }
-        if case .success(.held) = result { queue.handleAcknowledgement() } else { queue.scheduleTurn() }
+        if case .success(.held) = result { queue.scheduleDispatchIfWorkIsPending() } else { queue.scheduleTurn() }
     }
 
     // MARK: Errors
 
     /// Logs why a backup replica is being replaced, because the next view does not record the reason.
-    private func logReplicaReplacement(_ name: NodeName, of ledger: LedgerID, in view: UInt64) {
+    private func logReplicaReplacement(_ name: NodeName, of ledger: LedgerID, inView view: UInt64) {
         // The replacement is requested repeatedly until the view changes, so log it once per view.
         guard replacedReplicas[name] != view else { return }
         replacedReplicas = replacedReplicas.filter { $0.value == view }
@@ -104,11 +110,11 @@ final class ReplicationSender: @unchecked Sendable {
             ])
     }
 
-    /// Records that a replica cannot decode this node's entries. The ledger then lacks a replica, and other nodes may
-    /// have the same problem.
-    private func recordReplicaRejection(_ ledger: LedgerID, by name: NodeName, _ error: RemoteError) {
+    /// Records, for logs and warnings, that a replica rejected this node's entries because it cannot decode them. The
+    /// ledger is then short of one replica.
+    private func recordReplicaRejection(ofLedger ledger: LedgerID, by name: NodeName, error: RemoteError) {
         switch error.code {
-        case .notMember: return  // One of the two nodes has an old view, which is not a version problem.
+        case .notMember: return  // Caused by an outdated view, not by incompatible versions.
         case .other: break
         }
         let reason = error.reason
@@ -132,6 +138,6 @@ final class ReplicationSender: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How long a replica's rejection is reported if it does not recur.
+    /// How long a warning about a replica that rejected entries lasts after the latest rejection.
     static let replicaRejectionRetention = Duration.seconds(10)
 }

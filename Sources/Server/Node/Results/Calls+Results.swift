@@ -4,19 +4,19 @@ import ApusWire
 
 // RPCs for results that are too large for a ledger.
 extension Call {
-    /// Stores one part of a result. A true reply confirms the part, and after the last part also that the whole result
-    /// is durable.
+    /// Stores one part of a large result. A true reply confirms that the part was received. For the last part, it also
+    /// confirms that the whole result is durable.
     static var storeResult: Call<StoreResultRequest, Bool> {
         .init(.keep, from: .members, .keepRequest, .bool, deferredIn: \.results) { results, request, _, reply in
             results.receivePart(request, reply: reply)
         }
     }
 
-    /// Reads one part of a result. The reply is nil if the node does not have the result, and is withheld if the disk
-    /// read fails.
+    /// Reads one part of a large result. The reply is nil if the node does not have the result. No reply is sent if the
+    /// disk read fails.
     static var readResult: Call<FetchResultRequest, [UInt8]?> {
         .init(.read, from: .members, .readRequest, .resultPart, deferredIn: \.results) { results, request, _, reply in
-            results.read(request.id, from: Int(request.offset)) { part in
+            results.readPart(of: request.id, fromOffset: Int(request.offset)) { part in
                 if case .success(let bytes) = part { reply(.some(bytes)) } else { reply(.none) }
             }
         }
@@ -29,24 +29,28 @@ extension Call {
         }
     }
 
-    /// Returns whether the caller must keep storing these results of tasks that the receiving node owns.
+    /// Returns, for each large result that the caller stores, whether the caller must keep it. The receiving node
+    /// decides only for the tasks that it owns.
     static var resultNeeds: Call<ResultNeedsRequest, [ResultNeed]> {
         .init(
             .needed, from: .members, .resultNeedsRequest,
-            .array(of: .resultNeed, upTo: Limits.resultsPerRequest, "needs"),
+            .array(of: .resultNeed, upTo: Limits.resultsPerRequest, fieldName: "needs"),
             by: \.queue
         ) {
             queue, request, _ in queue.resultRetentionDecisions(for: request.ids, storedBy: request.holder)
         }
     }
 
-    /// Notifies an owner that a replica of a result was found to be corrupt or missing.
+    /// Notifies the node that owns a task that a replica of the task's large result is corrupt or missing.
     static var reportBadReplica: Call<ResultID, Void> {
-        .init(.doubt, from: .members, .resultID, .none, in: \.results) { results, id, _ in results.scheduleScrub(id) }
+        .init(.doubt, from: .members, .resultID, .none, in: \.results) { results, id, _ in
+            results.scheduleVerification(ofResult: id)
+        }
     }
 }
 
-/// The results that a node stores, and the node and disk that store them.
+/// A request to find out which large results a node must keep. `holder` identifies that node and its disk, and `ids`
+/// lists the results that it stores.
 struct ResultNeedsRequest: Hashable, Sendable {
     var holder: StoreHolder
     var ids: [ResultID]
@@ -54,7 +58,7 @@ struct ResultNeedsRequest: Hashable, Sendable {
 
 extension Codec {
     static var resultNeedsRequest: Codec<ResultNeedsRequest> {
-        let ids = Codec.array(of: .resultID, upTo: Limits.resultsPerRequest, "results")
+        let ids = Codec.array(of: .resultID, upTo: Limits.resultsPerRequest, fieldName: "results")
         return .init(
             { writer, request in
                 writer.writeStoreHolder(request.holder)

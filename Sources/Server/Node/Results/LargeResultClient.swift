@@ -11,10 +11,10 @@ struct LargeResultClient: Sendable {
 
     private var components: NodeComponents { node.components }
 
-    /// Stores a result on as many nodes as a task has replicas, preferring this node and then the replicas of the
-    /// task's ledger. Uses fewer nodes if too few have disk space.
+    /// Stores a large result on several nodes, up to the cluster's replica count. Prefers this node, and then the nodes
+    /// that replicate the task's ledger. Uses fewer nodes if too few have disk space.
     ///
-    /// - Returns: the result's location, or nil if no node could store it.
+    /// - Returns: The result's location, or nil if no node could store it.
     func storeLargeResult(_ bytes: [UInt8], of attempt: AttemptID) async -> DetachedResult? {
         let id = ResultID(task: attempt.id, token: attempt.token)
         let (alive, copies) = await components.queue.resultPlacement
@@ -24,17 +24,20 @@ struct LargeResultClient: Sendable {
         var holders: [StoreHolder] = []
         for holder in alive.sorted(by: { (preferenceRank(of: $0), $0) < (preferenceRank(of: $1), $1) })
         where holders.count < copies {
-            if await sendResult(bytes, id, to: holder) { holders.append(holder) }
+            if await trySendResult(bytes, id: id, to: holder) { holders.append(holder) }
         }
         guard !holders.isEmpty else { return nil }
         return DetachedResult(
             byteCount: UInt32(clamping: bytes.count), checksum: CRC32C.checksum(of: bytes), holders: holders.sorted())
     }
 
-    /// Sends a result to `holder`, and returns true once the result is on that node's disk.
-    private func sendResult(_ bytes: [UInt8], _ id: ResultID, to holder: StoreHolder) async -> Bool {
+    /// Sends a result to the node `holder`. Returns true once the result is on that node's disk, or false if the
+    /// transfer failed.
+    private func trySendResult(_ bytes: [UInt8], id: ResultID, to holder: StoreHolder) async -> Bool {
         if holder.name == node.name {
-            return await node.awaitOnLoop { [node] done in node.results.store(bytes, as: id, completion: done) }
+            return await node.awaitCallbackOnLoop { [node] done in
+                node.results.writeResult(bytes, as: id, completion: done)
+            }
         }
         var offset = 0
         while offset < bytes.count {
@@ -50,15 +53,16 @@ struct LargeResultClient: Sendable {
         return true
     }
 
-    /// Fetches a result from any reachable holder, and notifies the task's owner if a replica is missing or corrupt.
-    func loadLargeResult(_ id: ResultID, _ result: DetachedResult) async -> LoadedResult {
-        let (loaded, hasBadReplica) = await fetchFromHolders(id, result)
+    /// Fetches a large result from any reachable node that stores it. Notifies the task's owner if a replica is missing
+    /// or corrupt.
+    func loadLargeResult(_ id: ResultID, location result: DetachedResult) async -> LoadedResult {
+        let (loaded, hasBadReplica) = await fetchResultFromAnyReplica(id, location: result)
         if hasBadReplica { await reportBadReplica(id) }
         return loaded
     }
 
-    private func fetchFromHolders(
-        _ id: ResultID, _ result: DetachedResult
+    private func fetchResultFromAnyReplica(
+        _ id: ResultID, location result: DetachedResult
     ) async -> (result: LoadedResult, hasBadReplica: Bool) {
         await components.results.acquireLoadSlot(on: node.loop)
         var loaded: [UInt8]?
@@ -66,7 +70,7 @@ struct LargeResultClient: Sendable {
         var hasBadReplica = false
         // Try this node's own disk first.
         for holder in result.holders.sorted(by: { $0.name == node.name && $1.name != node.name }) where loaded == nil {
-            switch await fetchResult(id, Int(result.byteCount), from: holder) {
+            switch await fetchResult(id, byteCount: Int(result.byteCount), from: holder) {
             case .available(let bytes) where CRC32C.checksum(of: bytes) == result.checksum: loaded = bytes
             case .available:
                 node.logger.error(
@@ -82,7 +86,7 @@ struct LargeResultClient: Sendable {
         return (isAnyHolderUnreachable ? .unreachable : .lost, hasBadReplica)
     }
 
-    private func fetchResult(_ id: ResultID, _ byteCount: Int, from holder: StoreHolder) async -> LoadedResult {
+    private func fetchResult(_ id: ResultID, byteCount: Int, from holder: StoreHolder) async -> LoadedResult {
         var bytes: [UInt8] = []
         while bytes.count < byteCount {
             let request = FetchResultRequest(id: id, offset: UInt32(clamping: bytes.count))
@@ -98,17 +102,19 @@ struct LargeResultClient: Sendable {
         return .available(bytes)
     }
 
-    /// Adds a detached result to the task in `lookup`. If the result is temporarily unreachable, the whole task is
-    /// reported as unavailable, because a client would mistake a missing result for an empty one.
-    func attachingResult(_ lookup: TaskLookup, _ hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
+    /// Returns `lookup` with the task's large result loaded into it. If the result is temporarily unreachable, the
+    /// whole task is reported as unavailable, because a client would mistake a missing result for an empty one.
+    func attachingLargeResult(to lookup: TaskLookup, reserveResponseBytes: @Sendable (Int) async -> Bool) async
+        -> TaskLookup
+    {
         guard case .found(var task) = lookup, let detached = task.detached, let token = task.finalToken else {
             return lookup
         }
-        guard await hasCapacity(Int(detached.byteCount)) else {
+        guard await reserveResponseBytes(Int(detached.byteCount)) else {
             return .unavailable(
                 "\(node.name) cannot buffer this large result until slow clients have read their responses; try again")
         }
-        switch await loadLargeResult(ResultID(task: task.id, token: token), detached) {
+        switch await loadLargeResult(ResultID(task: task.id, token: token), location: detached) {
         case .available(let bytes): task.result = bytes
         case .unreachable:
             let holders = detached.holders.map(\.name.rawValue).joined(separator: ", ")
@@ -120,30 +126,33 @@ struct LargeResultClient: Sendable {
         return .found(task)
     }
 
-    /// Re-replicates a result to replace the replicas on departed nodes.
+    /// Copies a large result to more nodes, to replace replicas that are unusable or on departed nodes.
     ///
-    /// - Parameter without: the holders whose replicas are unusable. A holder that merely lost its replica may receive
-    ///   a new one.
-    /// - Returns: the new list of holders, or nil if no replica is readable or no node accepted a new one.
+    /// - Parameter badReplicas: The nodes whose replicas are unusable. Such a node may receive a new replica, unless
+    ///   its state is `.unreadable`.
+    /// - Returns: The new list of nodes that store the result, or nil if no replica is readable or no node accepted a
+    ///   new one.
     func repairResult(
-        _ id: ResultID, _ result: DetachedResult, among members: ResultHolders, copies: Int,
-        without: [StoreHolder: CopyState] = [:]
+        _ id: ResultID, location result: DetachedResult, among members: ResultHolders, replicaCount: Int,
+        badReplicas: [StoreHolder: CopyState] = [:]
     ) async -> [StoreHolder]? {
-        guard case .available(let bytes) = await fetchFromHolders(id, result).result else { return nil }
-        var holders = result.holders.filter { members.contains($0) && without[$0] == nil }
+        guard case .available(let bytes) = await fetchResultFromAnyReplica(id, location: result).result else {
+            return nil
+        }
+        var holders = result.holders.filter { members.contains($0) && badReplicas[$0] == nil }
         let before = holders.count
-        let candidates = members.alive.filter { !holders.contains($0) && without[$0] != .unreadable }
-        for holder in candidates where holders.count < copies {
-            if await sendResult(bytes, id, to: holder) { holders.append(holder) }
+        let candidates = members.alive.filter { !holders.contains($0) && badReplicas[$0] != .unreadable }
+        for holder in candidates where holders.count < replicaCount {
+            if await trySendResult(bytes, id: id, to: holder) { holders.append(holder) }
         }
         return holders.count > before ? holders.sorted() : nil
     }
 
-    /// Has each live holder read and verify its replica of a result.
+    /// Makes each live node that stores the result read and verify its replica.
     ///
-    /// - Returns: the holders whose replicas are unusable. Holders that do not respond are omitted.
-    func verifyResultReplicas(
-        _ id: ResultID, _ result: DetachedResult, among members: ResultHolders
+    /// - Returns: The nodes whose replicas are unusable. Nodes that do not respond are omitted.
+    func findBadReplicas(
+        of id: ResultID, location result: DetachedResult, among members: ResultHolders
     ) async -> [StoreHolder: CopyState] {
         var found: [StoreHolder: CopyState] = [:]
         let request = ScrubResultRequest(id: id, byteCount: result.byteCount, checksum: result.checksum)
@@ -154,8 +163,8 @@ struct LargeResultClient: Sendable {
         return found
     }
 
-    /// Reports a bad replica to the owners of the ledgers that the task ID refers to. If the task has moved to another
-    /// ledger, the next scrub finds the bad replica.
+    /// Reports a corrupt or missing replica to the owner of the ledger that accepted the task. If the task has since
+    /// moved to another ledger, the next periodic verification finds the problem instead.
     private func reportBadReplica(_ id: ResultID) async {
         guard let view = node.view else { return }
         let owners = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }.map(\.primary.name)
@@ -166,11 +175,11 @@ struct LargeResultClient: Sendable {
         }
     }
 
-    /// Queries the task owners whether this node must keep the given results. A result is omitted if a node that might
-    /// own its task is unreachable.
+    /// Determines which of these large results this node must keep, by querying the nodes that own their tasks. A
+    /// result is omitted if a node that might own its task is unreachable.
     ///
-    /// Queries the owners of the ledgers that the task IDs refer to first, and then all owners for the tasks that were
-    /// not found.
+    /// The owner of the ledger that accepted each task is queried first. For tasks that are not found there, all owners
+    /// are queried.
     func queryRetentionDecisions(for ids: [ResultID]) async -> [ResultID: ResultNeed] {
         guard let view = node.view else { return [:] }
         var byOwner: [NodeName: [ResultID]] = [:]
@@ -222,10 +231,10 @@ enum LoadedResult: Sendable {
 }
 
 extension TaskSnapshot {
-    /// The task's result, whether it is inline or stored separately.
+    /// The task's result, whether it is inline or stored separately. Nil if the task has no result.
     var inlineOrDetachedResult: TaskResult? { result.map { .inline($0) } ?? detached.map { .detached($0) } }
 
-    /// Marks the task's large result as lost on all of its holders.
+    /// Marks the task's large result as lost on every node that stored it, and sets the error `result_lost`.
     mutating func markResultLost() {
         guard let bytes = detached?.byteCount else { return }
         detached?.holders = []

@@ -8,7 +8,7 @@ extension OwnedQueue {
     /// The members that can store large results. Nil if this node has no view.
     var resultHolders: ResultHolders? {
         view.map { view in
-            let members = placement.candidates(in: view)
+            let members = placement.replicaCandidates(in: view)
             return ResultHolders(alive: members.alive.sorted(), suspect: members.suspect.sorted())
         }
     }
@@ -23,7 +23,8 @@ extension OwnedQueue {
         return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
     }
 
-    /// Returns whether `holder` must keep each result, according to the tasks that this node owns.
+    /// Returns, for each large result, whether the node `holder` must keep its replica. The decisions are based on the
+    /// tasks that this node owns.
     func resultRetentionDecisions(for ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
         guard isAuthoritative else { return ids.map { _ in .needed } }
         let repairing = node.results.repairing
@@ -32,7 +33,7 @@ extension OwnedQueue {
 
     var repairStatus: RepairStatus {
         RepairStatus(
-            underReplicated: UInt64(node.results.countUnderReplicated()),
+            underReplicated: UInt64(node.results.countUnderReplicatedResults()),
             isReady: notReadyReason == nil && node.isStartupWaitOver)
     }
 }

@@ -11,8 +11,8 @@ struct ResultCapacity: Sendable {
     var bytes = 0
     /// The free disk space, or nil if the volume does not report it.
     private var freeBytes: Int?
-    /// The highest limit so far. Nil if this process has only seen a nearly full disk, which does not reveal the normal
-    /// capacity.
+    /// The highest value of `limit` observed while there was space for more results. Nil if the disk has been nearly
+    /// full since this process started, so that its normal capacity is unknown.
     private var highestLimit: Int?
 
     mutating func recordFreeBytes(_ freeBytes: Int?) {
@@ -24,19 +24,20 @@ struct ResultCapacity: Sendable {
 
     func hasSpace(forBytes byteCount: Int) -> Bool { count < Limits.storedResults && bytes + byteCount <= limit }
 
-    /// Whether the next result may not fit.
+    /// Whether too little space remains to be sure that another result fits.
     var isNearlyFull: Bool { !hasSpace(forBytes: max(Limits.resultBytes, limit / 16)) }
 
-    /// Returns the budget for the results of this node's tasks, given the number of replicas of each. Assumes that
-    /// other nodes have the same capacity.
+    /// Returns how many result files and bytes this node's tasks may use, if each result has `replicaCount` replicas.
+    /// Assumes that other nodes have the same capacity as this one.
     ///
-    /// - Parameter isArchived: Whether the registry also stores the results. If not, the budget does not shrink when
-    ///   other data fills the disk, because eviction would lose results.
-    func fileQuota(copies: Int, isArchived: Bool) -> TaskOwner.FileQuota {
-        // Leave a quarter as headroom, because holders learn only after a delay that a result is no longer needed.
+    /// - Parameter isAlsoInRegistry: Whether the registry also stores the results. If not, the quota does not shrink
+    ///   when other data fills the disk, because evicting results would lose them.
+    func fileQuota(replicaCount: Int, isAlsoInRegistry: Bool) -> TaskOwner.FileQuota {
+        // Leave a quarter as headroom, because the nodes that store a result learn only after a delay that it is no
+        // longer needed.
         TaskOwner.FileQuota(
-            count: Limits.storedResults / 4 * 3 / copies,
-            bytes: (isArchived ? limit : highestLimit ?? .max) / 4 * 3 / copies)
+            count: Limits.storedResults / 4 * 3 / replicaCount,
+            bytes: (isAlsoInRegistry ? limit : highestLimit ?? .max) / 4 * 3 / replicaCount)
     }
 }
 

@@ -3,7 +3,8 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Tracks under-replicated results of this node's tasks, and holders that have left the cluster.
+/// Tracks the large results of this node's tasks that have too few replicas, and the nodes that stored such results but
+/// have left the cluster.
 extension ResultStore {
     /// Returns warnings about under-replicated or unavailable results, which an operator must see before removing
     /// another node.
@@ -24,15 +25,15 @@ extension ResultStore {
         return warnings
     }
 
-    func install(_ view: View, after previous: View?) {
+    func install(_ view: View, after previousView: View?) {
         if absences.count >= Limits.members { absences = [:] }
-        for member in previous?.members ?? [] where view.member(member.id.name)?.replica != member.replica {
+        for member in previousView?.members ?? [] where view.member(member.id.name)?.replica != member.replica {
             absences[member.replica] = node.now
         }
     }
 
-    /// Returns whether an unresponsive holder counts as permanently lost, because no view has listed its store for
-    /// `Limits.resultHolderTimeout`.
+    /// Returns whether an unresponsive node that stores results counts as permanently lost, because its store has been
+    /// absent from the cluster view for longer than `Limits.resultHolderTimeout`.
     func isPermanentlyLost(_ holder: StoreHolder) -> Bool {
         let (view, isAuthoritative) = node.components.queue.onLoop { ($0.view, $0.isAuthoritative) }
         guard let view, isAuthoritative, view.member(holder.name)?.replica != holder else {
@@ -46,6 +47,6 @@ extension ResultStore {
 }
 
 extension Limits {
-    /// How long a result's holder may be absent from the view before it counts as lost.
+    /// How long a node that stores a result may be absent from the cluster view before its replica counts as lost.
     fileprivate static let resultHolderTimeout = Duration.seconds(600)
 }

@@ -24,10 +24,10 @@ final class ResultStore: @unchecked Sendable {
 
     private struct StoredEntry {
         var byteCount: Int
-        /// The time of the next check with the owner whether the result is still needed.
+        /// When this node next checks with the task's owner whether the result is still needed.
         var nextCheck: Instant
-        /// The time at which the result was last received, or the process start time. A result that no owner knows long
-        /// after this time is deleted.
+        /// When this node last received the result, or the process start time if the result was already on disk. If no
+        /// owner knows the result `Limits.unknownResultRetention` after this time, the result is deleted.
         var since: Instant
     }
 
@@ -38,15 +38,16 @@ final class ResultStore: @unchecked Sendable {
         var at: Instant
     }
 
-    /// The state that determines whether any result needs repair. While it is unchanged, no new repair is needed.
+    /// The inputs that determine whether any result needs repair. As long as they stay unchanged, results that were
+    /// fully replicated need no new check.
     private struct RepairBasis: Equatable {
         var members: ResultHolders
         var copies: Int
         var changes: Int
     }
 
-    private var stored: [ResultID: StoredEntry] = [:] { didSet { capacity.count = stored.count } }  // Bound: `Limits.storedResults`.
-    private var incoming: [ResultID: Incoming] = [:]  // Bound: `Limits.incomingResults`.
+    private var stored: [ResultID: StoredEntry] = [:] { didSet { capacity.count = stored.count } }  // Bound: at most `Limits.storedResults` entries.
+    private var incoming: [ResultID: Incoming] = [:]  // Bound: at most `Limits.incomingResults` entries.
     /// The disk usage of results, including writes in progress.
     private(set) var capacity = ResultCapacity()
     private var lastPart: UInt64 = 0
@@ -56,23 +57,25 @@ final class ResultStore: @unchecked Sendable {
     private var isStopped = false
     private var isQueryingOwners = false
     private var isRepairing = false
-    /// Results of this node's tasks that are being copied to nodes that are not yet recorded as holders.
-    private(set) var repairing: Set<ResultID> = []  // Bound: one repair batch.
+    /// The results of this node's tasks that are being repaired or verified. Their new replicas may not be recorded in
+    /// the ledger yet.
+    private(set) var repairing: Set<ResultID> = []  // Bound: at most one batch of results.
     /// The number of results of this node's tasks that have some, but too few, replicas.
     var underReplicatedCount = 0
-    /// The number of results that no current member holds, and the absent holders of those results.
-    var stranded: (count: Int, holders: Set<StoreHolder>) = (0, [])  // Bound: the holders of retained results.
-    /// Holders that are no longer members, with the time at which this node noticed.
-    var absences: [StoreHolder: Instant] = [:]  // Bound: one entry per member.
-    /// The state in which all results of this node's tasks were last fully replicated.
+    /// The number of results that no current member stores, and the absent nodes that do store them.
+    var stranded: (count: Int, holders: Set<StoreHolder>) = (0, [])  // Bound: at most one entry per node that stores a retained result.
+    /// The stores that are no longer in the cluster view, each with the time at which this node noticed its absence.
+    var absences: [StoreHolder: Instant] = [:]  // Bound: at most one entry per member.
+    /// The repair inputs at the last time when all results of this node's tasks were fully replicated. Nil until that
+    /// has happened.
     private var lastHealthyBasis: RepairBasis?
-    /// The last result of the previous repair batch. The next batch starts after it, so that unrepairable results do
-    /// not starve the others.
+    /// The last result of the previous repair batch, or nil before the first batch. The next batch starts after this
+    /// result, so that unrepairable results do not starve the others.
     private var lastRepaired: ResultID?
     private var plan: ScrubPlan
     private var scrubsFirst = false
     /// The number of checksum verifications in progress for each result.
-    private var scrubsInProgress: [ResultID: Int] = [:]  // Bound: one entry per pending scrub request.
+    private var scrubsInProgress: [ResultID: Int] = [:]  // Bound: at most one entry per pending verification request.
 
     /// Creates the store.
     ///
@@ -82,7 +85,7 @@ final class ResultStore: @unchecked Sendable {
         let now = node.now
         plan = ScrubPlan(every: node.configuration.scrubInterval, at: now)
         for name in files {
-            guard let (id, count) = ResultFile.parse(name) else { continue }
+            guard let (id, count) = ResultFile.parse(fileName: name) else { continue }
             stored[id] = StoredEntry(byteCount: count, nextCheck: now + Limits.resultCheckInterval, since: now)
             capacity.bytes += count
         }
@@ -122,7 +125,7 @@ final class ResultStore: @unchecked Sendable {
         }
         partial.bytes += request.part
         partial.at = node.now
-        guard partial.bytes.count < count else { return store(partial.bytes, as: request.id, completion: reply) }
+        guard partial.bytes.count < count else { return writeResult(partial.bytes, as: request.id, completion: reply) }
         incoming[request.id] = partial
         reply(true)
     }
@@ -131,24 +134,26 @@ final class ResultStore: @unchecked Sendable {
     ///
     /// - Parameter completion: Receives false if there is no space, the write fails, or the existing replica is being
     ///   verified and may be corrupt.
-    func store(_ bytes: [UInt8], as id: ResultID, completion: @escaping @Sendable (Bool) -> Void) {
+    func writeResult(_ bytes: [UInt8], as id: ResultID, completion: @escaping @Sendable (Bool) -> Void) {
         guard !isStopped, scrubsInProgress[id] == nil, capacity.hasSpace(forBytes: bytes.count) else {
             return completion(false)
         }
         lastPart += 1
-        let part = ResultFile.partialFileName(lastPart)
+        let part = ResultFile.partialFileName(sequenceNumber: lastPart)
         capacity.bytes += bytes.count
         var operations: [FileOperation] = [.create(part, reserving: bytes.count), .append(part, bytes)]
         if node.configuration.sync != .never { operations.append(.sync(part)) }
         operations += [.rename(part, to: ResultFile.fileName(for: id, byteCount: bytes.count)), .syncDirectory]
         node.platform.results.perform(operations) { [self] result in
-            handleWriteResult(id, bytes.count, part, result, completion)
+            finishStoringResult(
+                id, byteCount: bytes.count, partialFileName: part, writeResult: result, completion: completion)
         }
     }
 
-    private func handleWriteResult(
-        _ id: ResultID, _ count: Int, _ part: String, _ result: Result<Void, FileFailure>,
-        _ completion: @Sendable (Bool) -> Void
+    private func finishStoringResult(
+        _ id: ResultID, byteCount count: Int, partialFileName part: String,
+        writeResult result: Result<Void, FileFailure>,
+        completion: @Sendable (Bool) -> Void
     ) {
         switch result {
         case .success where stored[id] == nil:
@@ -162,43 +167,46 @@ final class ResultStore: @unchecked Sendable {
         case .failure(let failure):
             capacity.bytes -= count
             node.logger.warning("cannot store a result on this node", metadata: ["reason": "\(failure.error)"])
-            deleteFile(part)
+            deleteFile(named: part)
             completion(false)
         }
     }
 
-    /// Restarts a result's retention because a sender now relies on it. Earlier responses from owners no longer apply.
+    /// Restarts a result's retention period because a sender now relies on this replica. Any earlier response from an
+    /// owner that the result is unneeded is then ignored.
     private func renewRetention(of id: ResultID) {
         stored[id]?.since = node.now
         stored[id]?.nextCheck = node.now + Limits.resultCheckInterval
     }
 
-    private func remove(_ ids: [ResultID]) {
+    private func deleteResults(_ ids: [ResultID]) {
         for id in ids {
             guard let gone = stored.removeValue(forKey: id) else { continue }
             capacity.bytes -= gone.byteCount
             node.logger.debug(
                 "deleting a result that this node no longer needs",
                 metadata: ["task": "\(id.task)", "token": "\(id.token)"])
-            deleteFile(ResultFile.fileName(for: id, byteCount: gone.byteCount))
+            deleteFile(named: ResultFile.fileName(for: id, byteCount: gone.byteCount))
         }
     }
 
-    private func deleteFile(_ file: String) {
+    private func deleteFile(named file: String) {
         node.platform.results.perform([.remove(file)]) { [node] result in
-            _ = node.valueOrLog(result, at: .resultFile, "the file \(file) stays on disk until this node restarts")
+            _ = node.valueOrLogError(
+                result, at: .resultFile, effect: "the file \(file) stays on disk until this node restarts")
         }
     }
 
     // MARK: Reading
 
-    /// Reads the part of a result that starts at `offset`. The value is nil if the result is not stored here. A read
-    /// error does not imply that it is missing.
-    func read(_ id: ResultID, from offset: Int, completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)
-    {
+    /// Reads the part of a result that starts at byte `offset`. `completion` receives nil if this node does not store
+    /// the result or `offset` is past its end. A read error does not mean that the result is missing.
+    func readPart(
+        of id: ResultID, fromOffset offset: Int, completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
+    ) {
         guard let file = stored[id], offset < file.byteCount else { return completion(.success(nil)) }
-        node.platform.results.load(
-            ResultFile.fileName(for: id, byteCount: file.byteCount), from: offset, count: Limits.resultPartBytes
+        node.platform.results.readRange(
+            of: ResultFile.fileName(for: id, byteCount: file.byteCount), from: offset, count: Limits.resultPartBytes
         ) { [node] result in
             if case .failure(let error) = result {
                 node.logger.error(
@@ -236,19 +244,19 @@ final class ResultStore: @unchecked Sendable {
         // Scrubbing and repair exclude each other. Alternate which goes first, so that constant repairs cannot starve
         // scrubbing.
         scrubsFirst.toggle()
-        if scrubsFirst { scrubNextResult() }
+        if scrubsFirst { verifyNextResultBatch() }
         repairResults()
-        scrubNextResult()
+        verifyNextResultBatch()
         timer = node.scheduler.schedule(after: Limits.resultMaintenanceInterval) { [self] in runMaintenance() }
     }
 
     private func measureDiskSpace() {
-        node.platform.results.freeBytes { [self] freeBytes in
+        node.platform.results.fetchFreeBytes { [self] freeBytes in
             capacity.recordFreeBytes(freeBytes)
             let capacity = capacity
             node.components.queue.onLoop { queue in
                 queue.owner.fileQuota = capacity.fileQuota(
-                    copies: queue.desiredReplicaCount, isArchived: node.registry.storesResults)
+                    replicaCount: queue.desiredReplicaCount, isAlsoInRegistry: node.registry.storesResults)
             }
         }
     }
@@ -269,7 +277,7 @@ final class ResultStore: @unchecked Sendable {
 
     private func queryOwnersForUnneededResults() {
         let isLeaving = node.components.queue.onLoop { $0.isDraining }
-        // Check sooner when space is low, because owners may have evicted results for that reason.
+        // Check sooner when disk space is low, because the owners may have evicted results to free space.
         let latest =
             node.now + (capacity.isNearlyFull ? Limits.resultCheckInterval - Limits.lowSpaceResultCheckInterval : .zero)
         let due = stored.filter { $0.value.nextCheck <= latest || isLeaving }.keys.sorted().prefix(
@@ -280,17 +288,17 @@ final class ResultStore: @unchecked Sendable {
         let client = LargeResultClient(node: node)
         let queriedAt = node.now
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
-            let needs = await client.queryRetentionDecisions(for: Array(due))
-            node.scheduler.execute { self.removeUnneeded(needs, queriedAt: queriedAt) }
+            let retentionDecisions = await client.queryRetentionDecisions(for: Array(due))
+            node.scheduler.execute { self.deleteUnneededResults(accordingTo: retentionDecisions, queriedAt: queriedAt) }
         }
     }
 
-    private func removeUnneeded(_ needs: [ResultID: ResultNeed], queriedAt: Instant) {
+    private func deleteUnneededResults(accordingTo retentionDecisions: [ResultID: ResultNeed], queriedAt: Instant) {
         isQueryingOwners = false
-        remove(
-            needs.keys.sorted().filter { id in
+        deleteResults(
+            retentionDecisions.keys.sorted().filter { id in
                 guard let file = stored[id], file.since < queriedAt else { return false }
-                switch needs[id] {
+                switch retentionDecisions[id] {
                 case .obsolete: return true
                 // An outcome that references the result may still be on its way to the task's next owner.
                 case .unknown: return node.now - file.since > Limits.unknownResultRetention
@@ -299,8 +307,8 @@ final class ResultStore: @unchecked Sendable {
             })
     }
 
-    /// The current repair basis. Nil if there is no view, or if nothing has changed since all results were fully
-    /// replicated.
+    /// The current repair inputs, if results may need repair. Nil if this node has no view, or if the inputs have not
+    /// changed since all results were last fully replicated.
     private var basisToRepair: RepairBasis? {
         let now = node.components.queue.onLoop { queue in
             queue.resultHolders.map {
@@ -310,25 +318,25 @@ final class ResultStore: @unchecked Sendable {
         return now == lastHealthyBasis ? nil : now
     }
 
-    private func underReplicatedResults(_ now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
+    private func underReplicatedResults(given now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
         node.components.queue.onLoop { $0.owner.inspector.detachedResults }.filter { item in
             item.result.holders.count { now.members.contains($0) } < min(now.copies, now.members.alive.count)
         }
     }
 
     /// Returns the value that `underReplicatedCount` will have after the next maintenance run.
-    func countUnderReplicated() -> Int {
+    func countUnderReplicatedResults() -> Int {
         basisToRepair.map { now in
-            underReplicatedResults(now).count { $0.result.holders.contains(where: now.members.contains) }
+            underReplicatedResults(given: now).count { $0.result.holders.contains(where: now.members.contains) }
         } ?? 0
     }
 
-    /// Starts repairing a batch of under-replicated results, if the basis has changed or an earlier repair is
-    /// incomplete.
+    /// Starts repairing a batch of under-replicated results. Does nothing while another batch is in progress, or if
+    /// nothing has changed since all results were last fully replicated.
     private func repairResults() {
         guard !isRepairing, let now = basisToRepair else { return }
         let (members, copies) = (now.members, now.copies)
-        let underReplicated = underReplicatedResults(now).sorted { $0.id < $1.id }
+        let underReplicated = underReplicatedResults(given: now).sorted { $0.id < $1.id }
         let without = underReplicated.filter { !$0.result.holders.contains(where: members.contains) }
         underReplicatedCount = underReplicated.count - without.count
         stranded = (without.count, Set(without.flatMap(\.result.holders)))
@@ -338,24 +346,25 @@ final class ResultStore: @unchecked Sendable {
         lastRepaired = batch.last?.id
         let client = LargeResultClient(node: node)
         repairBatch(batch) { id, result in
-            await client.repairResult(id, result, among: members, copies: copies)
+            await client.repairResult(id, location: result, among: members, replicaCount: copies)
         }
     }
 
-    /// Processes the results one at a time. In the meantime, any holder that checks whether they are needed gets a
-    /// positive response.
+    /// Repairs the results one at a time. Until the batch is finished, its results are reported as needed, so that no
+    /// node deletes a new replica.
     ///
-    /// - Parameter work: Returns a result's new holders, or nil if they are unchanged.
+    /// - Parameter repairAndReturnHolders: Repairs one result. Returns the nodes that now store the result, or nil if
+    ///   they are unchanged.
     private func repairBatch(
         _ batch: [(id: ResultID, result: DetachedResult)],
-        by work: @escaping @Sendable (ResultID, DetachedResult) async -> [StoreHolder]?
+        using repairAndReturnHolders: @escaping @Sendable (ResultID, DetachedResult) async -> [StoreHolder]?
     ) {
         isRepairing = true
         repairing = Set(batch.map(\.id))
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
             for (id, result) in batch {
-                let holders = await work(id, result)
-                if let holders { node.scheduler.execute { self.recordNewHolders(id, to: holders) } }
+                let holders = await repairAndReturnHolders(id, result)
+                if let holders { node.scheduler.execute { self.setHolders(ofResult: id, to: holders) } }
             }
             node.scheduler.execute {
                 self.isRepairing = false
@@ -364,7 +373,7 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    private func recordNewHolders(_ id: ResultID, to holders: [StoreHolder]) {
+    private func setHolders(ofResult id: ResultID, to holders: [StoreHolder]) {
         node.logger.debug("a result moved to other nodes", metadata: ["task": "\(id.task)", "holders": "\(holders)"])
         node.components.queue.onLoop { queue in
             queue.owner.updateResultHolders(id, to: holders)
@@ -374,10 +383,11 @@ final class ResultStore: @unchecked Sendable {
 
     // MARK: Scrubbing
 
-    /// Schedules the verification of an owned result after a reader found a corrupt or missing replica.
-    func scheduleScrub(_ id: ResultID) { plan.markSuspect(id) }
+    /// Schedules a checksum verification for a result of one of this node's tasks, after a reader found a corrupt or
+    /// missing replica.
+    func scheduleVerification(ofResult id: ResultID) { plan.markPossiblyCorrupt(id) }
 
-    private func scrubNextResult() {
+    private func verifyNextResultBatch() {
         let (members, copies) = node.components.queue.onLoop { ($0.resultHolders, $0.desiredReplicaCount) }
         guard !isRepairing, let members else { return }
         var batch: [(id: ResultID, result: DetachedResult)] = []
@@ -395,9 +405,10 @@ final class ResultStore: @unchecked Sendable {
         guard !batch.isEmpty else { return }
         let client = LargeResultClient(node: node)
         repairBatch(batch) { id, result in
-            let without = await client.verifyResultReplicas(id, result, among: members)
+            let without = await client.findBadReplicas(of: id, location: result, among: members)
             guard !without.isEmpty else { return nil }
-            return await client.repairResult(id, result, among: members, copies: copies, without: without)
+            return await client.repairResult(
+                id, location: result, among: members, replicaCount: copies, badReplicas: without)
         }
     }
 
@@ -405,11 +416,11 @@ final class ResultStore: @unchecked Sendable {
     func verifyLocalReplica(_ request: ScrubResultRequest, completion: @escaping @Sendable (CopyState) -> Void) {
         guard let file = stored[request.id] else { return completion(.lost) }
         guard file.byteCount == Int(request.byteCount) else {
-            removeCorrupt(request.id)
+            deleteCorruptReplica(of: request.id)
             return completion(.lost)
         }
         scrubsInProgress[request.id, default: 0] += 1
-        verifyLocalReplica(request, from: 0, CRC32C()) { [self] state in
+        verifyLocalReplica(request, fromOffset: 0, checksumSoFar: CRC32C()) { [self] state in
             scrubsInProgress[request.id, default: 1] -= 1
             if scrubsInProgress[request.id] == 0 { scrubsInProgress[request.id] = nil }
             completion(state)
@@ -417,30 +428,30 @@ final class ResultStore: @unchecked Sendable {
     }
 
     private func verifyLocalReplica(
-        _ request: ScrubResultRequest, from offset: Int, _ checksum: CRC32C,
-        _ completion: @escaping @Sendable (CopyState) -> Void
+        _ request: ScrubResultRequest, fromOffset offset: Int, checksumSoFar checksum: CRC32C,
+        completion: @escaping @Sendable (CopyState) -> Void
     ) {
-        read(request.id, from: offset) { [self] result in
+        readPart(of: request.id, fromOffset: offset) { [self] result in
             guard case .success(let part) = result else { return completion(.unreadable) }
             var checksum = checksum
             checksum.update(part ?? [])
             let end = offset + (part?.count ?? 0)
             if let part, !part.isEmpty, end < Int(request.byteCount) {
-                return verifyLocalReplica(request, from: end, checksum, completion)
+                return verifyLocalReplica(request, fromOffset: end, checksumSoFar: checksum, completion: completion)
             }
             guard end == Int(request.byteCount), checksum.value == request.checksum else {
-                removeCorrupt(request.id)
+                deleteCorruptReplica(of: request.id)
                 return completion(.lost)
             }
             completion(.intact)
         }
     }
 
-    private func removeCorrupt(_ id: ResultID) {
+    private func deleteCorruptReplica(of id: ResultID) {
         guard stored[id] != nil else { return }
         node.logger.error(
             "deleting a corrupt replica of a result", metadata: ["task": "\(id.task)", "token": "\(id.token)"])
-        remove([id])
+        deleteResults([id])
     }
 }
 
@@ -448,7 +459,7 @@ final class ResultStore: @unchecked Sendable {
 struct ResultHolders: Hashable, Sendable {
     /// The members that are alive and not draining, in ascending order.
     var alive: [StoreHolder]
-    /// The suspect members. Their replicas still count, but they receive no new ones.
+    /// The members that are suspected of having failed. Their replicas still count, but they receive no new replicas.
     var suspect: [StoreHolder]
 
     func contains(_ holder: StoreHolder) -> Bool { alive.contains(holder) || suspect.contains(holder) }
@@ -456,7 +467,7 @@ struct ResultHolders: Hashable, Sendable {
 
 /// Formats and parses the names of result files. A name includes the file size, which saves a `stat` call.
 package enum ResultFile {
-    package static func checksum(_ bytes: [UInt8]) -> UInt32 { CRC32C.checksum(of: bytes) }
+    package static func checksum(of bytes: [UInt8]) -> UInt32 { CRC32C.checksum(of: bytes) }
 
     private static let prefix = "result-"
     private static let unfinished = ".part"
@@ -465,12 +476,14 @@ package enum ResultFile {
         "\(prefix)\(id.task)-\(id.token.run)-\(id.token.term)-\(id.token.attempt)-\(byteCount)"
     }
 
-    static func partialFileName(_ number: UInt64) -> String { "\(prefix)\(number)\(unfinished)" }
+    static func partialFileName(sequenceNumber number: UInt64) -> String { "\(prefix)\(number)\(unfinished)" }
 
     /// Returns whether the file is an unfinished write of a previous process.
-    static func isUnfinishedWrite(_ name: String) -> Bool { name.hasPrefix(prefix) && name.hasSuffix(unfinished) }
+    static func isUnfinishedWrite(fileName name: String) -> Bool {
+        name.hasPrefix(prefix) && name.hasSuffix(unfinished)
+    }
 
-    package static func parse(_ name: String) -> (id: ResultID, byteCount: Int)? {
+    package static func parse(fileName name: String) -> (id: ResultID, byteCount: Int)? {
         guard name.hasPrefix(prefix), let task = TaskID(name.dropFirst(prefix.count).prefix(36)) else { return nil }
         let numbers = name.dropFirst(prefix.count + 36).split(separator: "-")
         guard numbers.count == 4, let run = UInt32(numbers[0]), let term = UInt64(numbers[1]),
@@ -482,28 +495,31 @@ package enum ResultFile {
 }
 
 extension Limits {
-    /// The maximum number of results that a node receives concurrently, each up to `resultBytes`.
+    /// The maximum number of results that a node receives concurrently. Each result can be as large as
+    /// `Limits.resultBytes`.
     static let incomingResults = 8
-    /// How long an incoming result waits for its next part.
+    /// How long a node waits for the next part of an incoming result before it discards the parts received so far.
     static let incomingResultTimeout = Duration.seconds(30)
     /// The maximum number of results that are loaded into memory concurrently.
     static let resultLoads = 8
     /// The interval at which a node checks its stored results and repairs the results of its own tasks.
     static let resultMaintenanceInterval = Duration.seconds(2)
-    /// The interval between checks with the owner whether a result is still needed, and the delay before the first
-    /// check.
+    /// How often a node checks with a task's owner whether a stored result is still needed. The first check happens
+    /// this long after the result is stored.
     static let resultCheckInterval = Duration.seconds(60)
-    /// The check interval when disk space is low.
+    /// How often a node that is low on disk space checks with a task's owner whether a stored result is still needed.
     static let lowSpaceResultCheckInterval = Duration.seconds(5)
-    /// How long a result that no owner knows is retained. It is longer than an outcome report can be in transit.
+    /// How long a node keeps a stored result that no task owner knows. This exceeds the time for which the outcome
+    /// report that references the result can be in transit.
     static let unknownResultRetention = Duration.seconds(180)
     /// The maximum number of results repaired in one maintenance run.
     static let repairedResults = 64
-    /// The interval in which all large results of a node's tasks are verified against their checksums.
+    /// The period within which each large result of a node's tasks is verified once against its checksum.
     static let scrubInterval = Duration.seconds(86_400)
-    /// The limits for one scrub batch. The batch ends with the result that reaches the byte limit.
+    /// The maximum number of results in one checksum verification batch. A batch also ends once its results total
+    /// `scrubbedBytes`.
     static let scrubbedResults = 100
     static let scrubbedBytes = 8 << 20
-    /// How long a holder may take to verify one result.
+    /// How long a node may take to verify the checksum of one stored result.
     static let scrubTimeout = Duration.seconds(30)
 }

@@ -2,17 +2,18 @@ import ApusPrimitives
 import ApusWire
 import Synchronization
 
-/// Keeps a newly started node unready for probes while the cluster has under-replicated large results. Otherwise, a
-/// rolling replacement could remove the last replicas along with the next node. The node accepts tasks in the meantime.
+/// Makes a newly started node fail readiness probes while the cluster has under-replicated large results. Otherwise, a
+/// rolling replacement could remove the next node together with the last replica of a result. The node accepts tasks
+/// while it waits.
 ///
-/// The node does not wait if no other node is ready, because clients need one. It waits only once, for at most
-/// `Limits.startupRepairWait`.
+/// The node does not wait if no other node is ready, because clients need at least one ready node. The wait happens
+/// only once, and lasts at most `Limits.startupRepairWait`.
 final class StartupReadiness: Sendable {
     private let hasEnded = Atomic(false)
 
     func endRepairWait() { hasEnded.store(true, ordering: .relaxed) }
-    func isRepairWaitOver(after time: Duration) -> Bool {
-        hasEnded.load(ordering: .relaxed) || time > Limits.startupRepairWait
+    func isRepairWaitOver(afterUptime uptime: Duration) -> Bool {
+        hasEnded.load(ordering: .relaxed) || uptime > Limits.startupRepairWait
     }
 }
 
@@ -38,7 +39,7 @@ extension Call {
 }
 
 extension NodeContext {
-    var isStartupWaitOver: Bool { startupReadiness.isRepairWaitOver(after: now - startedAt) }
+    var isStartupWaitOver: Bool { startupReadiness.isRepairWaitOver(afterUptime: now - startedAt) }
 }
 
 extension Limits {

@@ -4,8 +4,8 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Creates and updates schedules, which are stored in the cluster's settings, and reports their status from their home
-/// nodes.
+/// Creates, updates and lists schedules. Schedules are stored in the cluster's settings, and the status of each one is
+/// fetched from the node that fires it.
 struct NodeScheduleService: ScheduleService {
     let node: NodeContext
 
@@ -28,14 +28,14 @@ struct NodeScheduleService: ScheduleService {
         } catch {
             return .unknownTimeZone(error.description)
         }
-        let isNew = node.settings?.schedule(draft.name) == nil
+        let isNew = node.settings?.schedule(named: draft.name) == nil
         switch await settingsService.changeSettings(.schedule(schedule)) {
         case .applied(let settings):
             var zones: [String: TimeZoneRules] = [:]
-            guard let saved = settings.schedule(draft.name) else {
+            guard let saved = settings.schedule(named: draft.name) else {
                 return .unconfirmed("schedule \(draft.name) was saved, but has since been deleted")
             }
-            let report = scheduleReport(for: saved, zones: &zones)
+            let report = scheduleReport(for: saved, timeZoneCache: &zones)
             return isNew ? .created(report) : .changed(report)
         case .rejected(let rejection): return .rejected(rejection)
         case .unavailable(let reason): return .unavailable(reason)
@@ -63,7 +63,7 @@ struct NodeScheduleService: ScheduleService {
         let responses = await fanOut.callAllNodes(.schedules, name, within: Limits.statusTimeout).responses
         var zones: [String: TimeZoneRules] = [:]
         return wanted.map { schedule in
-            var report = scheduleReport(for: schedule, zones: &zones)
+            var report = scheduleReport(for: schedule, timeZoneCache: &zones)
             guard let home = view.homeLedger(ofSchedule: schedule.name), home.isAvailable(in: view) else {
                 report.problem = "the node that runs this schedule is down, and no replica is available"
                 return report
@@ -81,15 +81,16 @@ struct NodeScheduleService: ScheduleService {
         }
     }
 
-    /// Builds the part of a schedule's report that needs only the settings, without the status from the home node.
-    private func scheduleReport(for schedule: ScheduleSettings, zones: inout [String: TimeZoneRules]) -> ScheduleReport
+    /// Builds a schedule's report from the settings alone, without the status from the node that fires the schedule.
+    private func scheduleReport(for schedule: ScheduleSettings, timeZoneCache: inout [String: TimeZoneRules])
+        -> ScheduleReport
     {
         var task = TaskSpec(type: "unreadable")
         var next: [Timestamp] = []
         var problem: String?
         do {
             task = try TaskSpec(encoded: schedule.task)
-            let timing = try ScheduleTiming(schedule, zones: &zones)
+            let timing = try ScheduleTiming(schedule, zones: &timeZoneCache)
             var last = max(node.timestamp, schedule.since)
             while !schedule.isPaused, next.count < Limits.nextFirings, let time = timing.nextFiring(after: last) {
                 next.append(time)

@@ -6,8 +6,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Fires the schedules whose home is this node. A schedule's home is the primary of the ledger that holds the shard of
-/// its ordering key.
+/// Fires the schedules that this node is responsible for. A schedule's responsible node, called its home, is the
+/// primary of the ledger that holds the shard of the schedule's ordering key.
 ///
 /// `Timetable` determines the next firing, and `TaskOwner` records the decision as an entry of that ledger. Schedules
 /// follow this node's wall clock. The alarm fires when the next schedule is due, and at least every
@@ -43,19 +43,20 @@ final class ScheduleRunner: @unchecked Sendable {
         }
         var zones: [String: TimeZoneRules] = [:]
         timetable.install(plans, at: node.timestamp) { plan throws(ScheduleError) in
-            guard let schedule = view.settings.schedule(plan.name), let home = view.homeLedger(ofSchedule: plan.name)
+            guard let schedule = view.settings.schedule(named: plan.name),
+                let home = view.homeLedger(ofSchedule: plan.name)
             else {
                 throw ScheduleError("the schedule does not exist")
             }
             return (
                 try ScheduleTiming(schedule, zones: &zones),
-                queue.owner.lastFiring(of: plan.name, version: plan.version, in: home.id)
+                queue.owner.lastFiring(ofSchedule: plan.name, version: plan.version, in: home.id)
             )
         }
-        setAlarm(on: queue)
+        setAlarmForNextFiring(on: queue)
     }
 
-    private func setAlarm(on queue: isolated OwnedQueue) {
+    private func setAlarmForNextFiring(on queue: isolated OwnedQueue) {
         guard let at = timetable.nextEvaluation else { return alarm.cancel() }
         let remaining = Duration.milliseconds(at.milliseconds - node.timestamp.milliseconds)
         let wait = min(max(remaining, .microseconds(100)), Limits.scheduleAlarm)
@@ -67,15 +68,15 @@ final class ScheduleRunner: @unchecked Sendable {
         // Any remaining firings are handled in a later turn.
         for _ in 0..<Limits.firingsPerTurn {
             guard let due = timetable.nextDueFiring(at: now) else { break }
-            if let problem = fireSchedule(due, on: queue) {
-                timetable.scheduleRetry(due, problem, at: now)
+            if let problem = fireScheduleReturningProblem(due, on: queue) {
+                timetable.scheduleRetry(of: due, reason: problem, at: now)
             } else {
                 timetable.markDecided(due)
             }
         }
         logMissedFirings()
         queue.scheduleTurn()
-        setAlarm(on: queue)
+        setAlarmForNextFiring(on: queue)
     }
 
     private func logMissedFirings() {
@@ -89,7 +90,8 @@ final class ScheduleRunner: @unchecked Sendable {
         }
     }
 
-    /// A warning about schedules that missed their last firing. A schedule's next successful firing clears it.
+    /// A warning about the schedules that missed their last firing, or an empty list if none did. A schedule stops
+    /// being reported after its next successful firing.
     var warnings: [String] {
         let late = timetable.late
         guard let first = late.first, let time = first.times.last else { return [] }
@@ -102,9 +104,10 @@ final class ScheduleRunner: @unchecked Sendable {
         ]
     }
 
-    /// Decides one firing. Returns nil on success, or the reason why the firing is blocked.
-    private func fireSchedule(_ due: Timetable.Due, on queue: isolated OwnedQueue) -> String? {
-        guard let view = queue.view, let schedule = view.settings.schedule(due.name),
+    /// Fires a due schedule once, subject to its overlap policy. Returns nil on success, or the reason why the schedule
+    /// cannot fire now.
+    private func fireScheduleReturningProblem(_ due: Timetable.Due, on queue: isolated OwnedQueue) -> String? {
+        guard let view = queue.view, let schedule = view.settings.schedule(named: due.name),
             let home = view.homeLedger(ofSchedule: due.name)
         else { return "the schedule no longer exists" }
         guard !queue.isDraining else { return "\(node.name) is draining" }
@@ -115,29 +118,32 @@ final class ScheduleRunner: @unchecked Sendable {
         do throws(WireError) { spec = try TaskSpec(encoded: schedule.task) } catch {
             return "the schedule's task cannot be decoded: \(error)"
         }
-        view.settings.queue(spec.queue).applyDefaults(schedule.inherited, to: &spec)
-        let jitter = DueFirings.jitter(
-            of: due.time, schedule: due.name, version: due.version, upTo: UInt64(schedule.jitter))
+        view.settings.queueSettings(named: spec.queue).applyDefaults(schedule.inherited, to: &spec)
+        let jitter = DueFirings.jitterMilliseconds(
+            forFiringAt: due.time, scheduleName: due.name, version: due.version, maximum: UInt64(schedule.jitter))
         // A late firing waits only for the remainder of its jitter.
         let late = UInt64(max(0, node.timestamp.milliseconds - due.time.milliseconds))
         spec = spec.makeSpec(
             forFiring: Firing(schedule: due.name, version: due.version, time: due.time),
-            delay: jitter > late ? jitter - late : 0)
+            delayMilliseconds: jitter > late ? jitter - late : 0)
         spec.idempotency?.window = node.configuration.firingKeyRetention
         guard
-            let id = queue.owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970)
-                .first
+            let id = queue.owner.makeTaskIDs(
+                for: home.id, count: 1, microsecondsSinceEpoch: node.scheduler.microsecondsSince1970
+            )
+            .first
         else {
             return "a task ID could not be generated"
         }
         let number = queue.commits.nextRequestNumber()
         do throws(KeyedRejection) {
-            let decision = try queue.owner.fire(
-                spec, id: id, overlap: schedule.overlap, home: home.id, request: number, at: node.now,
+            let decision = try queue.owner.fireSchedule(
+                taskSpec: spec, taskID: id, overlapPolicy: schedule.overlap, homeLedger: home.id, requestID: number,
+                at: node.now,
                 timestamp: node.timestamp, into: &queue.effects)
             switch decision {
             case .decided(let outcome):
-                queue.whenCommitted(number) { isCommitted in
+                queue.whenCommitted(requestNumber: number) { isCommitted in
                     guard isCommitted else { return }
                     self.timetable.recordFiring(FiringRecord(time: due.time, outcome: outcome), for: due)
                 }
@@ -154,8 +160,8 @@ final class ScheduleRunner: @unchecked Sendable {
         }
     }
 
-    /// Returns the status of the named schedule or, if `name` is nil, of all schedules whose home is this node.
-    func statuses(named name: String?) -> [ScheduleStatus] {
+    /// Returns the status of the named schedule or, if `name` is nil, of all schedules that this node fires.
+    func statuses(ofScheduleNamed name: String?) -> [ScheduleStatus] {
         timetable.scheduleStates(named: name).map {
             ScheduleStatus(name: $0.name, version: $0.version, recent: $0.recent, problem: $0.problem)
         }
@@ -163,9 +169,9 @@ final class ScheduleRunner: @unchecked Sendable {
 }
 
 extension View {
-    /// Returns the ledger whose primary fires the schedule.
+    /// Returns the ledger whose primary fires the schedule, or nil if this view does not list that ledger.
     func homeLedger(ofSchedule name: String) -> LedgerAssignment? {
-        let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(for: name), in: .ordering)
+        let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(forSchedule: name), in: .ordering)
         return ledger(shards[Int(shard.rawValue)])
     }
 }

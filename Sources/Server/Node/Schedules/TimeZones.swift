@@ -16,7 +16,7 @@ extension ScheduleTiming {
             if let known = zones[zone] {
                 rules = known
             } else {
-                rules = try .load(zone)
+                rules = try .load(zoneNamed: zone)
                 zones[zone] = rules
             }
             self = .cron(CronTimes(try CronExpression(text), in: rules))
@@ -31,7 +31,7 @@ extension TimeZoneRules {
     ]
 
     /// Loads a time zone from the system's database. UTC is available without the database.
-    static func load(_ name: String) throws(ScheduleError) -> TimeZoneRules {
+    static func load(zoneNamed name: String) throws(ScheduleError) -> TimeZoneRules {
         if name == "UTC" || name == "Etc/UTC" { return .utc }
         guard isValidZoneName(name) else { throw ScheduleError("\"\(name)\" is not a valid time zone name") }
         for directory in directories {

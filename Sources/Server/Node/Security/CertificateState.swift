@@ -13,7 +13,7 @@ public struct CertificateState: Sendable {
         self.rejection = rejection
     }
 
-    /// When the first certificate of the chain expires.
+    /// The earliest expiry time of any certificate in the chain.
     public var expiresAt: Timestamp { chain.reduce(chain[0].notAfter) { min($0, $1.notAfter) } }
 
     func warnings(for node: NodeName, at now: Timestamp) -> [String] {
@@ -26,7 +26,8 @@ public struct CertificateState: Sendable {
             if now < begins {
                 return "\(name) is not valid until \(begins.rfc3339), so clients reject it; check the system clock"
             }
-            // An intermediate certificate that outlasts the node's own is replaced along with it.
+            // Do not warn about an intermediate certificate that expires after the node's own, because both are
+            // replaced together.
             guard index == 0 || ends < chain[0].notAfter else { return nil }
             // Renewal tools act when a third of the lifetime is left, even for one-day certificates, so warn only in
             // the last quarter.

@@ -5,7 +5,7 @@ import ApusViews
 import ApusWire
 
 /// Provides the HTTP server with the data for checking API tokens, and reports which members have which cluster keys.
-/// Tokens are stored in the cluster's settings, and change in the same way.
+/// API tokens are stored in the cluster's settings, and are changed like any other setting.
 struct NodeSecurityService: SecurityService {
     let node: NodeContext
 
@@ -22,7 +22,7 @@ struct NodeSecurityService: SecurityService {
         return await settingsService.upgradeBlocker(for: Limits.tokensFeatureLevel, in: view)
     }
 
-    func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(host, at: node.now) }
+    func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(fromHost: host, at: node.now) }
 
     func unauthenticatedClients() async -> UnauthenticatedClientReport {
         let (responses, missing) = await node.rpc.callPeers(.unauthenticatedHosts, (), within: Limits.statusTimeout)

@@ -6,10 +6,10 @@ package import ApusSecurity
 /// Chooses the cluster key for each peer connection, and reconnects links whose key is outdated.
 extension PeerAuthenticator: LinkKeyPolicy {
     package var acceptsPlain: Bool { policy.acceptsPlain }
-    package func key(accepting id: KeyID) -> ClusterKey? { policy.key(accepting: id) }
+    package func acceptedKey(withID id: KeyID) -> ClusterKey? { policy.acceptedKey(withID: id) }
     package func key(toDial address: Address) -> ClusterKey? { policy.key(toDial: address, at: scheduler.now) }
 
-    package func handleRejection(_ peer: Address?, _ reason: LinkRejection) {
+    package func reportRejectedLink(peer: Address?, reason: LinkRejection) {
         let (other, own) = (peer?.host ?? "a peer", policy.ring?.description ?? "none")
         switch reason {
         case .plain: onRejection?("\(other) connected without a cluster key (this node's key: \(own))")
@@ -20,10 +20,10 @@ extension PeerAuthenticator: LinkKeyPolicy {
         case .handshakeFailed(let id, let cause):
             onRejection?("\(other) rejected cluster key \(id) (\(cause))")
             fallthrough
-        // An exiting process also closes the connection during the handshake. The links report that case, so it is not
-        // logged here.
+        // A peer that is exiting also closes its connection during the handshake. `PeerLinks` reports closed
+        // connections, so this case is not logged here.
         case .closedInHandshake:
-            if let peer { policy.handleDialFailure(peer, at: scheduler.now) }
+            if let peer { policy.switchKeyAfterDialFailure(to: peer, at: scheduler.now) }
         }
     }
 
@@ -40,16 +40,17 @@ extension PeerAuthenticator: LinkKeyPolicy {
             if !acceptsPlain {
                 links.closeConnections { SecureNetwork.connectionInfo(of: $0).map { $0.key == nil } ?? false }
             }
-            // Commits wait while a link reconnects, so renew only a few links at a time, but all within 30 s.
+            // Commits stall while a link reconnects, so close only a few outdated links per call, but enough to renew
+            // all of them within 30 s.
             links.closeConnections(atMost: 1 + links.count / 60) {
-                SecureNetwork.connectionInfo(of: $0).map(self.isOutdated) ?? false
+                SecureNetwork.connectionInfo(of: $0).map(self.hasOutdatedEncryption) ?? false
             }
         }
         return links
     }
 
-    private func isOutdated(_ connection: SecureNetwork.ConnectionInfo) -> Bool {
-        if let id = connection.key { return key(accepting: id) == nil }
+    private func hasOutdatedEncryption(_ connection: SecureNetwork.ConnectionInfo) -> Bool {
+        if let id = connection.key { return acceptedKey(withID: id) == nil }
         return connection.isOutbound && connection.remote.flatMap { key(toDial: $0) } != nil
     }
 }

@@ -10,7 +10,8 @@ import ApusWire
 extension Call {
     /// Returns the IDs of the keys in a node's key file.
     static var keys: Call<Void, [UInt64]> {
-        .init(.keys, from: .members, .none, .array(of: .number, upTo: KeyRing.capacity, "keys"), in: \.views) {
+        .init(.keys, from: .members, .none, .array(of: .number, upTo: KeyRing.capacity, fieldName: "keys"), in: \.views)
+        {
             views, _, _ in (views.node.authenticator.policy.ring?.ids ?? []).map { UInt64($0.rawValue) }
         }
     }
@@ -22,8 +23,8 @@ extension NodeContext {
         authenticator.policy.acceptsPlain && !(configuration.peer.isLoopback && configuration.gossip.isLoopback)
     }
 
-    /// The address at which other machines can use the HTTP API without a token. `TokenAuthenticator` enforces the same
-    /// rule.
+    /// The address at which other machines can use the HTTP API without a token. Nil if tokens are required or the API
+    /// listens only on loopback. Must agree with the rule that `TokenAuthenticator` enforces.
     var unauthenticatedAPIAddress: Address? {
         guard !configuration.alwaysRequiresTokens, !(tokenRules?.isRequired ?? (configuration.keys != nil)) else {
             return nil
@@ -41,8 +42,9 @@ extension NodeContext {
             + "silence this warning"
     }
 
-    /// A notice that the peer port is unauthenticated, unless the network is declared trusted. It is not a health
-    /// warning, so that clusters that predate cluster keys stay healthy.
+    /// A notice that the peer port is unauthenticated. Nil if other machines cannot connect without a key, or the
+    /// network is declared trusted. The notice is not a health warning, so that clusters that predate cluster keys stay
+    /// healthy.
     private var unauthenticatedPeerNotice: String? {
         guard acceptsUnauthenticatedPeers, !configuration.isTrustedNetwork else { return nil }
         let remedy =
@@ -79,7 +81,8 @@ extension NodeContext {
             warnings.append("\(name) is still using its previous cluster keys, because the key file \(problem)")
         }
         if let old = policy.removedKeys.first {
-            let lacking = otherMembers.filter { policy.lacksCurrentKeys($0.address, at: now) }.map(\.name.rawValue)
+            let lacking = otherMembers.filter { policy.peerLacksCurrentKeys(address: $0.address, at: now) }.map(
+                \.name.rawValue)
             warnings.append(
                 "\(name) still accepts the removed cluster key \(old.key.id) for up to \(PeerAuthPolicy.removedKeyGracePeriod.components.seconds)s, because "
                     + "the new key is missing on \(lacking.joined(separator: ", ")); give all nodes the same key file (--cluster-key)"

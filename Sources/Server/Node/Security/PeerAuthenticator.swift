@@ -40,7 +40,7 @@ package final class PeerAuthenticator: @unchecked Sendable {
 
     /// Creates the authenticator.
     ///
-    /// - Parameter view: The view stored on disk.
+    /// - Parameter view: The cluster view stored on disk, or nil if the node has never joined a cluster.
     package init(_ configuration: NodeConfiguration, view: View?, scheduler: any Scheduler) throws(SetupError) {
         guard let policy = PeerAuthPolicy(configuration.keys) else { throw .noCipher }
         // Omitting the key by mistake must not disable authentication.
@@ -61,7 +61,7 @@ package final class PeerAuthenticator: @unchecked Sendable {
 
 extension NodeCore {
     /// Applies a reloaded key file. Must be called on the event loop.
-    package func setKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) {
+    package func applyReloadedClusterKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) {
         let authenticator = context.authenticator
         switch keys {
         case .failure(let error): authenticator.fileProblem = error.description
@@ -70,14 +70,14 @@ extension NodeCore {
             guard ring != authenticator.policy.ring else { return }
             context.logger.notice("cluster keys reloaded", metadata: ["keys": "\(ring)"])
             authenticator.policy.replaceKeyRing(ring, at: context.now)
-            context.maintainClusterKeys()
+            context.retireOldKeysAndRenewLinks()
         }
     }
 }
 
 extension NodeContext {
     /// Retires removed keys that no member needs any more, and renews outdated links. Called periodically.
-    func maintainClusterKeys() {
+    func retireOldKeysAndRenewLinks() {
         if !authenticator.policy.removedKeys.isEmpty {
             authenticator.policy.discardUnneededKeys(for: otherMembers.map(\.address), at: now)
         }

@@ -8,7 +8,7 @@ final class UnauthenticatedHosts: Sendable {
         Table<String, Instant>(
             "hosts_without_token", limit: Limits.unauthenticatedHosts, age: .seconds(3600), whenFull: .dropOldest))
 
-    func recordRequest(_ host: String, at now: Instant) {
+    func recordRequest(fromHost host: String, at now: Instant) {
         seen.withLock { seen in
             // Update an entry at most every 10 s, because a write costs more than a read.
             if let last = seen.value(of: host, at: now), now - last < .seconds(10) { return }
@@ -24,7 +24,7 @@ extension Call {
     static var unauthenticatedHosts: Call<Void, [String]> {
         let host = Codec<String>(
             { $0.writeString($1) }, { try $0.readString(upTo: Limits.unauthenticatedHostBytes, "host") })
-        let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, "hosts")
+        let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, fieldName: "hosts")
         return .init(.tokenless, from: .members, .none, hosts, in: \.fence) { fence, _, _ in
             fence.node.tokenless.hosts(at: fence.node.now)
         }

@@ -34,18 +34,20 @@ extension NodeSettingsService {
         }
         let declaration = AppDeclaration(
             name: draft.name, types: draft.types, queues: draft.queues, schedules: schedules)
-        let outcome = await applyAppChange(.app(declaration), to: draft.name, isDryRun: isDryRun)
-        // Declaring the types lets clients submit tasks before a worker has started. If the type limit is reached,
-        // those submissions report the error.
+        let outcome = await applyAppChange(.app(declaration), toAppNamed: draft.name, isDryRun: isDryRun)
+        // Declaring the types lets clients submit tasks before a worker has started. A failure at the type limit is
+        // ignored here, because later submissions of those types report it.
         if case .applied = outcome, !isDryRun { _ = await typeService.declareTaskTypes(declaredTypes) }
         return outcome
     }
 
     func deleteApp(_ name: String, isDryRun: Bool) async -> AppOutcome {
-        await applyAppChange(.deleteApp(name), to: name, isDryRun: isDryRun)
+        await applyAppChange(.deleteApp(name), toAppNamed: name, isDryRun: isDryRun)
     }
 
-    private func applyAppChange(_ operation: SettingsOperation, to app: String, isDryRun: Bool) async -> AppOutcome {
+    private func applyAppChange(_ operation: SettingsOperation, toAppNamed app: String, isDryRun: Bool) async
+        -> AppOutcome
+    {
         guard let view = node.view else {
             return .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
         }
@@ -58,7 +60,7 @@ extension NodeSettingsService {
         }
         guard !isDryRun else {
             do throws(SettingsRejection) {
-                let next = try view.settings.applying(operation, in: view.number &+ 1)
+                let next = try view.settings.applying(operation, forViewNumber: view.number &+ 1)
                 return .applied(AppReport(app, from: view.settings, to: next))
             } catch {
                 return .rejected(error)

@@ -16,7 +16,8 @@ struct NodeSettingsService: SettingsService {
     private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
 
-    /// Returns whether `owner` reports a feature level below `featureLevel`, and so lacks the behavior of that level.
+    /// Returns whether the node `owner` reports a feature level below `featureLevel`, which means that it runs an older
+    /// release. Returns false if `owner` is nil or does not respond.
     func hasLowerFeatureLevel(_ owner: NodeName?, than featureLevel: UInt64) async -> Bool {
         guard let owner, owner != node.name, (node.settings?.featureLevel ?? 0) < featureLevel,
             case .success(let status) = await node.rpc.call(.status, (), at: owner, within: .seconds(2))
@@ -31,17 +32,17 @@ struct NodeSettingsService: SettingsService {
     }
 
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
-        let outcome = await node.awaitOnLoop { [node] done in node.views.changeSettings(operation, done) }
+        let outcome = await node.awaitCallbackOnLoop { [node] done in node.views.changeSettings(operation, done) }
         guard case .applied = outcome, let view = node.view else { return outcome }
-        return await waitUntilInEffect(view)
+        return await confirmViewIsInEffect(view)
             ? outcome
             : .unconfirmed(
                 "the change was saved, but a majority of voters has not responded, so it may not be in effect on all nodes yet"
             )
     }
 
-    /// Returns the first member that does not confirm support for `featureLevel`, or nil if all members do. Once a view
-    /// contains settings of that level, older nodes cannot join.
+    /// Returns the first member that does not confirm support for `featureLevel`, or nil if all members do. Only
+    /// current members need checking, because older nodes cannot join once a view contains settings of that level.
     func upgradeBlocker(for featureLevel: UInt64, in view: View) async -> UpgradeBlocker? {
         let responses = await fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses
         for name in view.members.map(\.id.name).sorted() {
@@ -51,8 +52,9 @@ struct NodeSettingsService: SettingsService {
         return nil
     }
 
-    /// Raises the feature level when a new feature is first used. Until then, nodes write only data that Apus 1.1 can
-    /// read, so a downgrade remains possible.
+    /// Raises the cluster's feature level when a new feature is first used. Until then, nodes write only data that Apus
+    /// 1.1 can read, so a downgrade remains possible. Returns nil on success, or the reason why the level cannot be
+    /// raised.
     func raiseFeatureLevel() async -> SubmissionRejection? {
         var isRaised: Bool { (node.settings?.featureLevel ?? 0) >= Limits.waitsFeatureLevel }
         guard !isRaised else { return nil }
@@ -67,7 +69,7 @@ struct NodeSettingsService: SettingsService {
         }
         // There is no need to wait until all members have the view. They can already read the new entries, and the view
         // only has to exclude older nodes that join later.
-        let outcome = await node.awaitOnLoop { [node] done in
+        let outcome = await node.awaitCallbackOnLoop { [node] done in
             node.views.changeSettings(.featureLevel(Limits.waitsFeatureLevel), done)
         }
         if case .applied = outcome { return nil }
@@ -77,13 +79,14 @@ struct NodeSettingsService: SettingsService {
         return isRaised ? nil : .unavailable("not all nodes have confirmed that they support this feature; try again")
     }
 
-    /// Ensures that every owner may write the ledger entries of a workflow retry.
+    /// Raises the cluster's feature level if needed, so that every task owner is allowed to write the ledger entries of
+    /// a workflow retry.
     ///
-    /// - Returns: the reason why this is not possible now, or nil on success.
-    func enableWorkflowRetries() async -> String? {
+    /// - Returns: nil on success, or the reason why the level cannot be raised now.
+    func enableWorkflowRetriesReturningProblem() async -> String? {
         guard (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel else { return nil }
         switch await raiseFeatureLevel() {
-        case nil: if let view = node.view, await waitUntilInEffect(view) { return nil }
+        case nil: if let view = node.view, await confirmViewIsInEffect(view) { return nil }
         case .olderMember(let name)?: return "\(name) runs an older version that cannot retry workflows; upgrade it"
         case .some: break
         }
@@ -91,7 +94,7 @@ struct NodeSettingsService: SettingsService {
     }
 
     /// Waits until no node can act on a view older than `view`. Returns false on timeout.
-    private func waitUntilInEffect(_ view: View) async -> Bool {
+    private func confirmViewIsInEffect(_ view: View) async -> Bool {
         let startedAt = node.now
         var informed: Set<NodeName> = [node.name]
         var majorityReachedAt: Instant?

@@ -18,7 +18,7 @@ final class LedgerWriter: @unchecked Sendable {
     private let isNew: Bool
     private var maintenanceTimer: (any ScheduledAction)?
     private var isClosed = false
-    /// Whether the journal rejected a record. No later record is written.
+    /// Whether the journal has rejected a record. Once true, no further records are written.
     private var hasDroppedRecord = false
     /// The snapshot in progress, or nil if there is none.
     private var snapshot: SnapshotWriter?
@@ -33,7 +33,8 @@ final class LedgerWriter: @unchecked Sendable {
             observe: { [node] event in node.ledgerWriter.handleJournalEvent(event) })
     }
 
-    /// Starts the writer, and returns once the journal exists on disk. Peers must not learn of the store before then.
+    /// Starts the writer, and returns once the journal exists on disk. The node must not announce its store ID to peers
+    /// before this function returns.
     func open(on _: isolated NodeLoop) async {
         if isNew {
             write([.opened])
@@ -53,7 +54,8 @@ final class LedgerWriter: @unchecked Sendable {
         if !isDurable { node.logger.error("could not flush the journal during shutdown") }
     }
 
-    /// Whether the disk is full. New tasks are then rejected, but the outcomes of running tasks still fit.
+    /// Whether the disk is full. New tasks are then rejected, but reserved space remains for the outcomes of running
+    /// tasks.
     var isFull: Bool { journal.isFull }
     /// Whether the write backlog is large enough that background writes should wait.
     var isBehind: Bool { journal.status.bufferedBytes > Limits.journalBacklogBytes }
@@ -66,7 +68,7 @@ final class LedgerWriter: @unchecked Sendable {
         case .failed(let error):
             // After a failed sync, the disk's contents are unknown, so the process must not continue.
             node.logger.critical("cannot write the journal", metadata: ["error": "\(error)"])
-            node.components.node.requestStop("cannot write the journal: \(error)")
+            node.components.node.requestStop(reason: "cannot write the journal: \(error)")
         case .full(let error):
             node.logger.error("the disk is full; rejecting new tasks", metadata: ["error": "\(error)"])
         case .spaceAvailable:
@@ -74,7 +76,7 @@ final class LedgerWriter: @unchecked Sendable {
         case .clockCorrectionFailed(let error):
             node.ignore(
                 "cannot record a system clock change in the journal (\(error))", at: .journalDates,
-                "task ages may be wrong after a restart")
+                effect: "task ages may be wrong after a restart")
         case .snapshotEnded(let superseded):
             node.logger.debug("snapshot written", metadata: ["superseded": "\(superseded)"])
         }
@@ -87,34 +89,34 @@ final class LedgerWriter: @unchecked Sendable {
         for record in records { appendInParts(record) }
     }
 
-    /// Calls `done` once all records written so far are durable under the sync policy. Never calls it if the journal
-    /// fails first.
-    func whenDurable(_ done: @escaping @Sendable () -> Void) {
+    /// Calls `completion` once all records written so far are durable under the sync policy. `completion` is never
+    /// called if the journal fails first or is already closed.
+    func whenDurable(_ completion: @escaping @Sendable () -> Void) {
         guard !isClosed else { return }
-        journal.whenDurable { if $0 { done() } }
+        journal.whenDurable { if $0 { completion() } }
     }
 
     /// Appends a record, split into parts so that none exceeds the journal's record size limit.
     private func appendInParts(_ record: JournalRecord) {
         switch record {
         case .entries(let id, let target, let entries, let committed):
-            for part in entries.splitIntoBatches(within: .journal, cost: \.event.cost) {
+            for part in entries.splitIntoBatches(within: .journal, byteSize: \.event.cost) {
                 encodeAndAppend(.entries(id, target, Array(part), committed: committed))
             }
         case .copyRecords(let id, let purpose, let records):
-            for part in records.splitIntoBatches(within: .journal, cost: \.cost) {
+            for part in records.splitIntoBatches(within: .journal, byteSize: \.cost) {
                 encodeAndAppend(.copyRecords(id, purpose, Array(part)))
             }
         case .copyTail(let id, let purpose, let entries):
-            for part in entries.splitIntoBatches(within: .journal, cost: \.event.cost) {
+            for part in entries.splitIntoBatches(within: .journal, byteSize: \.event.cost) {
                 encodeAndAppend(.copyTail(id, purpose, Array(part)))
             }
         case .copyKeys(let id, let purpose, let keys):
-            for part in keys.splitIntoBatches(within: .journal, cost: \.cost) {
+            for part in keys.splitIntoBatches(within: .journal, byteSize: \.cost) {
                 encodeAndAppend(.copyKeys(id, purpose, Array(part)))
             }
         case .dropped(let id):
-            snapshot?.handleLedgerDropped(id)
+            snapshot?.discardProgress(ofDroppedLedger: id)
             encodeAndAppend(record)
         case .seen, .copyBegins, .copyEnds, .opened:
             encodeAndAppend(record)
@@ -127,27 +129,27 @@ final class LedgerWriter: @unchecked Sendable {
         guard !hasDroppedRecord else { return }
         var writer = ByteWriter(now: journal.epoch)
         writer.writeJournalRecord(record)
-        if node.configuration.verifiesEncoding { verifyDecodable(writer.bytes) }
+        if node.configuration.verifiesEncoding { stopNodeUnlessDecodable(recordBytes: writer.bytes) }
         guard !journal.append(writer.bytes) else { return }
         hasDroppedRecord = true
         guard journal.status.failure == nil else { return }
         // Stop, because memory and the journal would diverge. All committed entries are on disk.
         node.components.node.requestStop(
-            writer.bytes.count > Limits.journalRecordBytes
+            reason: writer.bytes.count > Limits.journalRecordBytes
                 ? "a record of \(writer.bytes.count) bytes exceeds the journal's record size limit"
                 : journal.isFull
                     ? "the disk is full, and pending journal writes exceed the memory limit"
                     : "the disk is too slow, and pending journal writes exceed the memory limit")
     }
 
-    private func verifyDecodable(_ bytes: [UInt8]) {
+    private func stopNodeUnlessDecodable(recordBytes bytes: [UInt8]) {
         do throws(WireError) {
             var reader = ByteReader(bytes, now: journal.epoch)
             _ = try reader.readJournalRecord()
-            try reader.finish()
+            try reader.skipFieldsAndRequireEnd()
         } catch {
             node.components.node.requestStop(
-                "internal error: encoded a journal record that cannot be decoded: \(error)")
+                reason: "internal error: encoded a journal record that cannot be decoded: \(error)")
         }
     }
 
@@ -170,13 +172,13 @@ final class LedgerWriter: @unchecked Sendable {
         guard node.replicas.warnings.isEmpty else { return false }
         let live =
             node.components.queue.onLoop { $0.owner.liveCost } + node.replicas.liveCost
-        // An incoming replica is partly in old segments, so a snapshot would cut it in two.
+        // A replica that is still being received has its first parts in old segments, which a snapshot would delete.
         return journal.needsSnapshot(liveBytes: live) && !node.replicas.isReceiving
     }
 
     private func beginSnapshot() {
-        node.components.queue.onLoop { $0.writeToJournal() }
-        guard journal.beginSnapshot() else { return }
+        node.components.queue.onLoop { $0.writePendingRecordsToJournal() }
+        guard journal.tryBeginSnapshot() else { return }
         snapshot = SnapshotWriter()
         node.logger.debug("writing a snapshot")
         writeNextSnapshotPart()
@@ -192,9 +194,9 @@ final class LedgerWriter: @unchecked Sendable {
             return journal.abandonSnapshot()
         }
         // The snapshot reflects all entries so far, so those entries must precede it in the journal.
-        node.components.queue.onLoop { $0.writeToJournal() }
-        let bound = Bound.journal.limited(to: node.configuration.tasksPerStep)
-        let part = snapshot?.nextRecords(ledgers: ledgers, within: bound, copy: { ledgerCopy(of: $0) })
+        node.components.queue.onLoop { $0.writePendingRecordsToJournal() }
+        let bound = Bound.journal.limited(toCount: node.configuration.tasksPerStep)
+        let part = snapshot?.nextRecords(ledgers: ledgers, within: bound, replicaOfLedger: { ledgerCopy(of: $0) })
         guard let part else {
             snapshot = nil
             return journal.endSnapshot()
@@ -219,8 +221,8 @@ extension Bound {
 }
 
 extension Limits {
-    /// The write backlog above which parts of incoming replicas wait for the disk. It is about 0.1 s of a slow disk's
-    /// throughput.
+    /// The write backlog, in bytes, above which the parts of incoming replicas wait for the disk. A slow disk writes
+    /// this amount in about 0.1 s.
     static let journalBacklogBytes = 4 << 20
     /// The interval at which the writer checks whether a snapshot is due.
     static let snapshotInterval = Duration.seconds(1)

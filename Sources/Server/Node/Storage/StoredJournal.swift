@@ -34,7 +34,7 @@ struct StoredJournal {
     }
 
     /// Marks records to be skipped at the next start.
-    static func markRecordsSkipped(_ records: [StoredLedgers.Unreadable], of volume: any Volume) throws {
+    static func markRecordsSkipped(_ records: [StoredLedgers.Unreadable], in volume: any Volume) throws {
         let known = String(decoding: try volume.read(leftOutFile, upTo: Limits.leftOutBytes) ?? [], as: UTF8.self)
         let lines = records.map { "\($0.segment) \($0.offset)\n" }.joined()
         try volume.replaceBlocking(leftOutFile, with: Array((known + lines).utf8))
@@ -45,24 +45,25 @@ struct StoredJournal {
         case .snapshotBegan: ledgers.handleSnapshotStart()
         case .snapshotEnded: ledgers.handleSnapshotEnd()
         case .record(let bytes, let format, let writtenAt, let position):
-            // Ages in the record are relative to its write time, so convert that time to this process's clock.
+            // Ages in the record are relative to the time when it was written, so convert that time to this process's
+            // monotonic clock.
             let age = Int64(clamping: wallClock).subtractingReportingOverflow(Int64(clamping: writtenAt))
             let then = now - .microseconds(max(0, age.partialValue))
             var reader = ByteReader(bytes, now: then, format: format)
-            func ledgerID() -> LedgerID? {
+            func decodeLedgerID() -> LedgerID? {
                 var head = ByteReader(bytes, now: then, format: format)
-                return try? head.readJournalRecordLedgerID()  // Dropped: the full decode reports the error.
+                return try? head.readJournalRecordLedgerID()  // Dropped: a decoding error, because decoding the full record reports the same error.
             }
-            // Mark the ledger before decoding. If the only problem is a gap before this record, its entries are then
-            // kept.
+            // Allow the gap before decoding, so that a skipped record keeps its entries if its only problem is that
+            // earlier entries are missing.
             let isLeftOut = leftOut.contains(position)
-            if isLeftOut, let id = ledgerID() { ledgers.allowGap(in: id) }
+            if isLeftOut, let id = decodeLedgerID() { ledgers.allowGap(in: id) }
             do {
                 let record = try reader.readJournalRecord()
-                try reader.finish()
+                try reader.skipFieldsAndRequireEnd()
                 try ledgers.apply(record)
             } catch {
-                guard let id = ledgerID() else {
+                guard let id = decodeLedgerID() else {
                     throw StoredNodeError(
                         "the journal record at \(position) is invalid (\(error)); run `apus journal inspect` to examine the "
                             + "journal, or `apus journal repair` to set it aside")
@@ -87,26 +88,29 @@ extension StoredNode {
         return stored.ledgers.unreadableLedgers
     }
 
-    /// Makes the next start skip these records. The store gets a new ID, so that its incomplete replicas no longer
-    /// count; other nodes may hold the missing data. Tasks that no other replica has are offered to the existing
-    /// ledgers.
-    package static func markRecordsSkipped(_ records: [StoredLedgers.Unreadable], of volume: any Volume, seed: UInt64)
+    /// Marks journal records to be skipped at the next start.
+    ///
+    /// The store gets a new ID, so that the cluster stops counting its now incomplete replicas; other nodes may hold
+    /// the missing data. Tasks that exist only in these replicas are later offered to the cluster's existing ledgers.
+    package static func markRecordsSkipped(
+        _ records: [StoredLedgers.Unreadable], in volume: any Volume, storeIDSeed: UInt64
+    )
         throws
     {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return }
-        var identity = try DiskIdentity(bytes)
+        var identity = try DiskIdentity(fileBytes: bytes)
         identity.journal = identity.journal ?? identity.store
-        var random = SeededGenerator(seed: seed)
+        var random = SeededGenerator(seed: storeIDSeed)
         identity.store = StoreID(random.next())
         // Write the identity first, so that an incomplete replica never counts under the old store ID.
         try volume.replaceBlocking(identityFile, with: identity.fileBytes())
-        try StoredJournal.markRecordsSkipped(records, of: volume)
+        try StoredJournal.markRecordsSkipped(records, in: volume)
     }
 }
 
 extension Limits {
-    /// The size limit for the file `node`.
+    /// The size limit for the identity file, which is named `node`.
     static let identityBytes = 4096
-    /// The size limit for the file `left-out`.
+    /// The size limit for the file `left-out`, which lists the journal records to skip.
     fileprivate static let leftOutBytes = 1 << 20
 }

@@ -9,9 +9,9 @@ extension StoredNode {
     /// the directory has never been used.
     ///
     /// - Throws: An error if the file is unreadable or invalid.
-    package static func owner(of volume: any Volume) throws -> StoreHolder? {
+    package static func journalOwner(of volume: any Volume) throws -> StoreHolder? {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return nil }
-        let identity = try DiskIdentity(bytes)
+        let identity = try DiskIdentity(fileBytes: bytes)
         return StoreHolder(name: identity.name, store: identity.journal ?? identity.store)
     }
 
@@ -23,16 +23,17 @@ extension StoredNode {
         node: NodeName, cluster: String, view: UInt64
     )? {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return nil }
-        let identity = try DiskIdentity(bytes)
+        let identity = try DiskIdentity(fileBytes: bytes)
         if identity.isOutdated { throw StoredNodeError(outdatedCopyMessage) }
         let record = try volume.read(viewFile, upTo: Limits.frameBytes).map { try VoterRecord(fileBytes: $0) }
         return (identity.name, identity.cluster, record?.view?.number ?? 0)
     }
 
-    /// Returns the identity and vote files if the directory is an outdated copy, because they must be moved away with
-    /// the journal. Otherwise, returns an empty list.
-    package static func outdatedFiles(in volume: any Volume) throws -> [String] {
-        guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes), try DiskIdentity(bytes).isOutdated
+    /// Returns the names of the files `node` and `view` if the directory is an outdated copy of a node's data, because
+    /// a repair must move them away with the journal. Otherwise, returns an empty list.
+    package static func outdatedFileNames(in volume: any Volume) throws -> [String] {
+        guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes),
+            try DiskIdentity(fileBytes: bytes).isOutdated
         else {
             return []
         }

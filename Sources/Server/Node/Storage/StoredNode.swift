@@ -28,7 +28,7 @@ package struct StoredNode: Sendable {
 
     package let disk: StoreID
     package let store: StoreID
-    /// The voter record, with the generation of this start.
+    /// This node's persistent voting state, already updated with the generation number of this process start.
     package let record: VoterRecord
     /// The last generation stored before this start, or nil if the directory was new.
     let previousGeneration: Generation?
@@ -39,8 +39,8 @@ package struct StoredNode: Sendable {
     let journal: RecoveredJournal
     /// The file names in the directory, from which `ResultStore` selects the result files.
     let results: [String]
-    /// The task types that workers have served. A corrupt file loses no task, because workers send their types with
-    /// each request.
+    /// The task types that workers have served. If their file is corrupt, no task is lost, because workers resend their
+    /// types with each request.
     let workerTypes: WorkerTypes
 
     /// Reads the data directory, creates missing files, and persists the generation of this start. Blocks the calling
@@ -57,7 +57,7 @@ package struct StoredNode: Sendable {
         var record: VoterRecord
         var previousGeneration: Generation?
         if let bytes = try volume.read(Self.identityFile, upTo: Limits.identityBytes) {
-            identity = try DiskIdentity(bytes)
+            identity = try DiskIdentity(fileBytes: bytes)
             guard identity.name == configuration.name else {
                 throw StoredNodeError(
                     "the data directory belongs to node \(identity.name), not \(configuration.name); start "
@@ -87,11 +87,11 @@ package struct StoredNode: Sendable {
             millisecondsSince1970: scheduler.microsecondsSince1970 / 1000)
 
         var stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
-        func recover() throws -> RecoveredJournal {
+        func recoverJournal() throws -> RecoveredJournal {
             let owner = StoreHolder(name: configuration.name, store: identity.journal ?? identity.store)
             return try Journal.recover(volume, identity: owner) { try stored.replay($0) }
         }
-        var recovered = try recover()
+        var recovered = try recoverJournal()
         if recovered.isNew, record.view != nil {
             // The node has been a member, but its journal was removed or lost. The replicas listed under the old store
             // ID no longer exist.
@@ -99,11 +99,11 @@ package struct StoredNode: Sendable {
             identity.journal = nil
             try Journal.removePreparedSegments(volume, recovered)
             // The positions in this file refer to the old journal.
-            if try volume.list().contains(StoredJournal.leftOutFile) {
+            if try volume.listFileNames().contains(StoredJournal.leftOutFile) {
                 try volume.performBlocking([.remove(StoredJournal.leftOutFile), .syncDirectory])
             }
             stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
-            recovered = try recover()
+            recovered = try recoverJournal()
             logger.warning("starting with an empty journal; this node must recover its tasks from other replicas")
         }
         if let cut = recovered.truncation {
@@ -123,8 +123,9 @@ package struct StoredNode: Sendable {
                     "ledgers": "\(copies.map { "\($0.id) to \($0.last), \($0.state.tasks.count) tasks" })",
                 ])
         }
-        // Write the voter record first, because the identity file implies that the record exists.
-        try volume.replaceBlocking(Self.viewFile, with: record.fileBytes())
+        // Write the voter record first, because a directory that has an identity file but no voter record is rejected
+        // at the next start.
+        try volume.replaceBlocking(Self.viewFile, with: record.encodedFileContents())
         if try volume.read(Self.identityFile, upTo: Limits.identityBytes) != identity.fileBytes() {
             try volume.replaceBlocking(Self.identityFile, with: identity.fileBytes())
         }
@@ -135,16 +136,17 @@ package struct StoredNode: Sendable {
         ledgers = copies
         closed = stored.ledgers.unreadableLedgers
         journal = recovered
-        let files = try volume.list()
+        let files = try volume.listFileNames()
         try volume.performBlocking(files.filter(ResultFile.isUnfinishedWrite).map { .remove($0) })
         results = files
-        workerTypes = WorkerTypes(try volume.read(WorkerRequests.typesFileName, upTo: Limits.workerTypesBytes) ?? [])
+        workerTypes = WorkerTypes(
+            fileBytes: try volume.read(WorkerRequests.typesFileName, upTo: Limits.workerTypesBytes) ?? [])
     }
 }
 
 extension StoredNode {
-    /// The error for a data directory that was restored from a copy or a machine snapshot. Such a directory lacks the
-    /// node's later promises and acknowledgements.
+    /// The error message for a data directory that was restored from a copy or a machine snapshot. Such a directory is
+    /// unsafe, because it lacks the votes and replication acknowledgements that the node sent after the copy was made.
     static let outdatedCopyMessage =
         "the data directory is an outdated copy: the cluster has seen a later start of this node, so its vote and "
         + "replicas cannot be trusted. Run `apus journal repair` to set the data aside and rejoin as an empty node. Never restore a "
@@ -186,7 +188,7 @@ struct DiskIdentity: Hashable, Sendable {
             "apus \(Self.format)\nname \(name)\ncluster \(cluster)\ndisk \(disk)\nstore \(store)\n\(mark)".utf8)
     }
 
-    init(_ bytes: [UInt8]) throws(StoredNodeError) {
+    init(fileBytes bytes: [UInt8]) throws(StoredNodeError) {
         var values: [Substring: Substring] = [:]
         for line in String(decoding: bytes, as: UTF8.self).split(separator: "\n") {
             guard let blank = line.firstIndex(of: " ") else { continue }

@@ -5,10 +5,11 @@ import ApusPrimitives
 extension SyncPolicy {
     /// The interval used when `interval` has no explicit duration.
     public static let defaultInterval = Duration.milliseconds(100)
-    /// The durations that `interval:TIME` accepts. With a longer interval, a power failure would lose too much data.
+    /// The range of durations that `--sync interval:TIME` accepts. With a longer interval, a power failure would lose
+    /// too much data.
     public static let intervalRange = Duration.milliseconds(1)...(.seconds(60))
 
-    /// The keywords of the setting, for help and error messages.
+    /// The keywords that `--sync` accepts, for help and error messages.
     public static let settings = ["always", "interval", "never"]
 
     /// Parses a setting, and returns nil if it is invalid. An interval is given in whole milliseconds (`250ms`) or

@@ -3,7 +3,7 @@ import Synchronization
 
 /// The peers that recently rejected a forwarded submission because their disk is full. Thread-safe.
 final class FullDiskCache: Sendable {
-    /// The data directories, by node name.
+    /// The path of the data directory of each peer whose disk is full.
     private let directories = Mutex(
         Table<NodeName, String>(
             "full_disks", limit: Limits.members, age: Limits.fullDiskCacheTTL, whenFull: .dropOldest))

@@ -5,8 +5,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Routes tasks with an idempotency or ordering key to the key's home node, which is the only node that may accept
-/// them.
+/// Routes each task that has an idempotency or ordering key to the node that owns the key. That node, called the key's
+/// home, is the only node that may accept the task.
 ///
 /// If the home changes or dies, the submission is retried at the new home, which knows everything that the previous
 /// home committed. A request that got no response may have been accepted, so it is resent only if it cannot create a
@@ -19,8 +19,8 @@ struct KeyedSubmissionRouter: Sendable {
     private var components: NodeComponents { node.components }
     private var healthService: NodeHealthService { NodeHealthService(node: node) }
 
-    /// One keyed task or workflow. This is a class because items are copied while they are sorted into batches, and
-    /// copying a `TaskSpec` retains each of its fields.
+    /// One task or workflow that has a key. This is a class because submissions are copied while they are sorted into
+    /// batches, and copying a `TaskSpec` struct would retain each of its fields.
     private final class KeyedSubmission: Sendable {
         let position: Int
         /// The spec of the task, or of the workflow's root task.
@@ -38,34 +38,36 @@ struct KeyedSubmissionRouter: Sendable {
 
     private struct Item: Sendable {
         let submission: KeyedSubmission
-        /// The IDs and the target ledger of the last request. Nil until the item is sent.
+        /// The task IDs and the target ledger of the last request for this submission. Nil until the submission is
+        /// first sent.
         var sent: (ids: [TaskID], ledger: LedgerID)?
-        /// Whether the item may already have been accepted under the IDs in `sent`.
+        /// Whether the submission may already have been accepted under the IDs in `sent`.
         var isResend = false
-        /// Whether the item may already have been accepted, under the IDs in `sent` or under earlier ones.
+        /// Whether any earlier request for the submission may have been accepted, including a request with other task
+        /// IDs.
         var mayBeAccepted = false
 
         var position: Int { submission.position }
         var spec: TaskSpec { submission.spec }
         var shard: KeyShard { submission.shard }
         var workflow: WorkflowDraft? { submission.workflow }
-        /// The number of task IDs that the item needs.
+        /// The number of task IDs that the submission needs: one for a task, plus one per step for a workflow.
         var count: Int { (workflow?.steps.count ?? 0) + 1 }
         var cost: Int { (workflow?.cost ?? spec.cost) + 128 }
-        var specs: [TaskSpec] { sent.flatMap { workflow?.specs(ids: $0.ids) } ?? [spec] }
+        var specs: [TaskSpec] { sent.flatMap { workflow?.rootAndStepSpecs(ids: $0.ids) } ?? [spec] }
     }
 
     private enum BatchResponse: Sendable {
         case outcomes([SubmissionOutcome])
-        /// No task was accepted, so the batch can be resent to the same or a new home.
+        /// No task was accepted, for the given reason, so the batch is safe to resend.
         case tryAgain(String)
-        /// The batch may or may not have been accepted.
+        /// Whether the batch was accepted is unknown, for the given reason.
         case unconfirmed(String)
     }
 
     /// Submits tasks that all have a key, and returns their outcomes in the same order.
     func submitKeyed(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        await submitToKeyHomes(
+        await submitToKeyOwners(
             specs.enumerated().compactMap { position, spec in
                 spec.homeShard.map { Item(submission: KeyedSubmission(position: position, spec: spec, shard: $0)) }
             }
@@ -74,9 +76,10 @@ struct KeyedSubmissionRouter: Sendable {
 
     /// Submits a workflow that has an idempotency key.
     func submitKeyed(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
-        let root = workflow.specs(ids: Array(repeating: TaskID(high: 0, low: 0), count: workflow.steps.count + 1))[0]
+        let root = workflow.rootAndStepSpecs(
+            ids: Array(repeating: TaskID(high: 0, low: 0), count: workflow.steps.count + 1))[0]
         guard let shard = root.homeShard,
-            let decided = await submitToKeyHomes(
+            let decided = await submitToKeyOwners(
                 [Item(submission: KeyedSubmission(position: 0, spec: root, shard: shard, workflow: workflow))]
             ).first
         else { return .rejected(.unavailable("the workflow could not be routed to a node; try again"), step: nil) }
@@ -94,14 +97,16 @@ struct KeyedSubmissionRouter: Sendable {
         }
     }
 
-    /// Sends each item to its key's home, and retries until `Limits.keyRoutingTimeout`. Returns the outcomes ordered by
-    /// position, each with the IDs that were sent last.
-    private func submitToKeyHomes(_ items: [Item]) async -> [(outcome: SubmissionOutcome, ids: [TaskID])] {
+    /// Sends each submission to the node that owns its key, and retries for up to `Limits.keyRoutingTimeout`. Returns
+    /// the outcomes in submission order, each with the task IDs of the last request.
+    private func submitToKeyOwners(_ items: [Item]) async -> [(outcome: SubmissionOutcome, ids: [TaskID])] {
         let deadline = node.now + Limits.keyRoutingTimeout
         var outcomes: [(outcome: SubmissionOutcome, ids: [TaskID])?] = Array(repeating: nil, count: items.count)
         var waiting = items
-        func recordOutcome(_ item: Item, _ outcome: SubmissionOutcome) {
-            outcomes[item.position] = (finalOutcome(item, outcome), item.sent?.ids ?? [])
+        func recordOutcome(_ pendingSubmission: Item, _ outcome: SubmissionOutcome) {
+            outcomes[pendingSubmission.position] = (
+                finalOutcome(of: pendingSubmission, givenLatestOutcome: outcome), pendingSubmission.sent?.ids ?? []
+            )
         }
         var reason = "the task's idempotency, ordering or deduplication key is moving to another node"
         while !waiting.isEmpty {
@@ -111,43 +116,45 @@ struct KeyedSubmissionRouter: Sendable {
             }
             var next: [Item] = []
             var batches: [LedgerID: [[Item]]] = [:]
-            for (ledger, items) in batchesByLedger(waiting, view) {
+            for (ledger, items) in batchesByLedger(of: waiting, in: view) {
                 guard view.ledger(ledger) != nil else {
                     next += items
                     continue
                 }
                 var sent: [Item] = []
                 let fresh = items.lazy.filter { $0.sent?.ledger != ledger }.reduce(0) { $0 + $1.count }
-                var ids = await components.queue.makeIDs(for: ledger, count: fresh)[...]
-                for var item in items {
-                    if let before = item.sent, before.ledger != ledger, item.isResend, item.spec.idempotency == nil {
-                        recordOutcome(item, .rejected(.unconfirmed(before.ids[0])))
+                var ids = await components.queue.makeTaskIDs(for: ledger, count: fresh)[...]
+                for var pendingSubmission in items {
+                    if let before = pendingSubmission.sent, before.ledger != ledger, pendingSubmission.isResend,
+                        pendingSubmission.spec.idempotency == nil
+                    {
+                        recordOutcome(pendingSubmission, .rejected(.unconfirmed(before.ids[0])))
                         continue
                     }
-                    if item.sent?.ledger != ledger {
-                        guard ids.count >= item.count else { continue }
-                        item.sent = (Array(ids.prefix(item.count)), ledger)
-                        ids.removeFirst(item.count)
-                        item.isResend = false
+                    if pendingSubmission.sent?.ledger != ledger {
+                        guard ids.count >= pendingSubmission.count else { continue }
+                        pendingSubmission.sent = (Array(ids.prefix(pendingSubmission.count)), ledger)
+                        ids.removeFirst(pendingSubmission.count)
+                        pendingSubmission.isResend = false
                     }
-                    sent.append(item)
+                    sent.append(pendingSubmission)
                 }
                 if !sent.isEmpty { batches[ledger, default: []].append(sent) }
             }
-            for (sent, response) in await sendBatches(batches, view) {
+            for (sent, response) in await sendBatches(batches, in: view) {
                 switch response {
                 case .outcomes(let decided):
-                    for (item, outcome) in zip(sent, decided) { recordOutcome(item, outcome) }
+                    for (pendingSubmission, outcome) in zip(sent, decided) { recordOutcome(pendingSubmission, outcome) }
                 case .tryAgain(let why):
                     reason = why
                     next += sent
                 case .unconfirmed(let why):
                     reason = why
-                    next += sent.map { item in
-                        var item = item
-                        item.isResend = true
-                        item.mayBeAccepted = true
-                        return item
+                    next += sent.map { pendingSubmission in
+                        var pendingSubmission = pendingSubmission
+                        pendingSubmission.isResend = true
+                        pendingSubmission.mayBeAccepted = true
+                        return pendingSubmission
                     }
                 }
             }
@@ -157,46 +164,52 @@ struct KeyedSubmissionRouter: Sendable {
             guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }
             await node.scheduler.sleep(for: Limits.keyRetryDelay)
         }
-        for item in waiting { recordOutcome(item, .rejected(.unavailable("\(reason); try again"))) }
+        for pendingSubmission in waiting {
+            recordOutcome(pendingSubmission, .rejected(.unavailable("\(reason); try again")))
+        }
         return outcomes.map { $0 ?? (.rejected(.unavailable("the task could not be routed to a node; try again")), []) }
     }
 
-    /// Replaces a definite rejection with an indeterminate one if an earlier request for the item may have been
-    /// accepted.
-    private func finalOutcome(_ item: Item, _ outcome: SubmissionOutcome) -> SubmissionOutcome {
-        guard item.mayBeAccepted, case .rejected(let rejection) = outcome else { return outcome }
+    /// Returns the outcome to report to the client. If an earlier request for the submission may have been accepted, a
+    /// definite rejection is replaced by an "outcome unknown" rejection.
+    private func finalOutcome(of pendingSubmission: Item, givenLatestOutcome outcome: SubmissionOutcome)
+        -> SubmissionOutcome
+    {
+        guard pendingSubmission.mayBeAccepted, case .rejected(let rejection) = outcome else { return outcome }
         switch rejection {
         case .keyConflict, .keyPending, .unconfirmed: return outcome
         case .full, .keysFull, .queueFull, .diskFull, .unavailable, .unknownTaskType, .unknownNestedType,
             .unknownParents,
             .callbackUnsigned, .late, .olderMember:
-            guard item.spec.idempotency == nil, let id = item.sent?.ids.first else { return .rejected(.keyPending) }
+            guard pendingSubmission.spec.idempotency == nil, let id = pendingSubmission.sent?.ids.first else {
+                return .rejected(.keyPending)
+            }
             return .rejected(.unconfirmed(id))
         }
     }
 
-    /// Groups items by the ledger of their key's shard, in batches that each fit in one message.
-    private func batchesByLedger(_ items: [Item], _ view: View) -> [(LedgerID, [Item])] {
+    /// Groups submissions by the ledger that owns their key, in batches that each fit in one message.
+    private func batchesByLedger(of items: [Item], in view: View) -> [(LedgerID, [Item])] {
         var groups: [(ledger: LedgerID, items: [Item], cost: Int)] = []
-        for item in items {
-            let ledger = view.shards[Int(item.shard.rawValue)]
-            let cost = item.cost
-            if item.workflow == nil,
+        for pendingSubmission in items {
+            let ledger = view.shards[Int(pendingSubmission.shard.rawValue)]
+            let cost = pendingSubmission.cost
+            if pendingSubmission.workflow == nil,
                 let index = groups.lastIndex(where: { $0.ledger == ledger && $0.items[0].workflow == nil }),
                 groups[index].cost + cost < Limits.keyedBatchBytes, groups[index].items.count < Limits.keyedBatchTasks
             {
-                groups[index].items.append(item)
+                groups[index].items.append(pendingSubmission)
                 groups[index].cost += cost
             } else {
-                groups.append((ledger, [item], cost))
+                groups.append((ledger, [pendingSubmission], cost))
             }
         }
         return groups.map { ($0.ledger, $0.items) }
     }
 
-    /// Sends all batches concurrently, except that batches with ordering keys go to each home one at a time. After such
-    /// a batch fails, the batches that follow it are not sent.
-    private func sendBatches(_ batches: [LedgerID: [[Item]]], _ view: View) async -> [(
+    /// Sends the batches concurrently and returns their responses. Batches with ordering keys go to each ledger one at
+    /// a time, and after one of them fails, the later ones for that ledger are not sent.
+    private func sendBatches(_ batches: [LedgerID: [[Item]]], in view: View) async -> [(
         sent: [Item], response: BatchResponse
     )] {
         await withTaskGroup(of: [([Item], BatchResponse)].self) { group in
@@ -204,23 +217,27 @@ struct KeyedSubmissionRouter: Sendable {
                 guard let home = view.ledger(ledger) else { continue }
                 let isOrdered = { (batch: [Item]) in batch.contains { $0.spec.orderingKey != nil } }
                 for batch in batches where !isOrdered(batch) {
-                    group.addTask { [self] in [(batch, await sendBatch(to: home, batch, view))] }
+                    group.addTask { [self] in [(batch, await sendBatch(to: home, submissions: batch, in: view))] }
                 }
                 let ordered = batches.filter(isOrdered)
-                if !ordered.isEmpty { group.addTask { [self] in await sendBatchesInOrder(to: home, ordered, view) } }
+                if !ordered.isEmpty {
+                    group.addTask { [self] in await sendBatchesInOrder(to: home, batches: ordered, in: view) }
+                }
             }
             return await group.reduce(into: []) { $0 += $1 }
         }
     }
 
     private func sendBatchesInOrder(
-        to home: LedgerAssignment, _ batches: [[Item]], _ view: View
+        to home: LedgerAssignment, batches: [[Item]], in view: View
     ) async -> [([Item], BatchResponse)] {
         var responses: [([Item], BatchResponse)] = []
         var undecided: String?
         for batch in batches {
             let response =
-                if let undecided { BatchResponse.tryAgain(undecided) } else { await sendBatch(to: home, batch, view) }
+                if let undecided { BatchResponse.tryAgain(undecided) } else {
+                    await sendBatch(to: home, submissions: batch, in: view)
+                }
             if case .tryAgain(let why) = response { undecided = why }
             if case .unconfirmed(let why) = response { undecided = why }
             responses.append((batch, response))
@@ -228,7 +245,7 @@ struct KeyedSubmissionRouter: Sendable {
         return responses
     }
 
-    private func sendBatch(to home: LedgerAssignment, _ items: [Item], _ view: View) async -> BatchResponse {
+    private func sendBatch(to home: LedgerAssignment, submissions items: [Item], in view: View) async -> BatchResponse {
         let name = home.primary.name
         let request = KeyedRequest(
             home: home.id, ids: items.flatMap { $0.sent?.ids ?? [] },
@@ -246,7 +263,10 @@ struct KeyedSubmissionRouter: Sendable {
         }
         switch reply {
         case .decided(let decisions, let holders) where decisions.count == items.count:
-            return .outcomes(zip(items, decisions).map { submissionOutcome(of: $1, for: $0.spec, name, holders, view) })
+            return .outcomes(
+                zip(items, decisions).map {
+                    submissionOutcome(of: $1, for: $0.spec, owner: name, replicaNodes: holders, in: view)
+                })
         case .decided:
             return .unconfirmed(
                 "\(name), which owns the task's idempotency, ordering or deduplication key, could not confirm the submission"
@@ -258,20 +278,22 @@ struct KeyedSubmissionRouter: Sendable {
                 "\(name), which owns the task's idempotency, ordering or deduplication key, is not accepting tasks right now"
             )
         case .full(let seconds):
-            return .outcomes(items.map { _ in .rejected(.full(retryAfter: Self.clampedRetryAfter(seconds))) })
+            return .outcomes(items.map { _ in .rejected(.full(retryAfter: Self.clampedRetryAfter(seconds: seconds))) })
         case .keysFull(let seconds):
-            return .outcomes(items.map { _ in .rejected(.keysFull(name, retryAfter: Self.clampedRetryAfter(seconds))) })
+            return .outcomes(
+                items.map { _ in .rejected(.keysFull(name, retryAfter: Self.clampedRetryAfter(seconds: seconds))) })
         case .diskFull(let directory):
             return .outcomes(items.map { _ in .rejected(.diskFull([FullDisk(node: name, directory: directory)])) })
         }
     }
 
-    private static func clampedRetryAfter(_ seconds: UInt32) -> Int {
+    private static func clampedRetryAfter(seconds: UInt32) -> Int {
         Int(min(max(seconds, 1), UInt32(Limits.retryAfterSeconds)))
     }
 
     private func submissionOutcome(
-        of decision: KeyedDecision, for spec: TaskSpec, _ home: NodeName, _ holders: [NodeName], _ view: View
+        of decision: KeyedDecision, for spec: TaskSpec, owner home: NodeName, replicaNodes holders: [NodeName],
+        in view: View
     ) -> SubmissionOutcome {
         let copies = Int(view.settings.copies)
         switch decision {
@@ -291,13 +313,14 @@ struct KeyedSubmissionRouter: Sendable {
 }
 
 extension Limits {
-    /// How long a keyed submission keeps retrying to reach the key's home.
+    /// How long the submission of a task with a key is retried while the node that owns the key is unavailable.
     static let keyRoutingTimeout = Duration.seconds(5)
-    /// The timeout of one request to a key's home.
+    /// The timeout of one request to the node that owns a task's key.
     static let keyRequestTimeout = Duration.seconds(2)
-    /// The delay between two attempts to reach a key's home.
+    /// The delay between two attempts to reach the node that owns a task's key.
     static let keyRetryDelay = Duration.milliseconds(50)
-    /// The maximum number of tasks in one request to a key's home, which processes them in a single step.
+    /// The maximum number of tasks in one request to the node that owns their keys. That node processes the whole
+    /// request without yielding to its event loop.
     static let keyedBatchTasks = 500
     static let keyedBatchBytes = 2 << 20
 }

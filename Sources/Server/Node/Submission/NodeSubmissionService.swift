@@ -43,7 +43,7 @@ struct NodeSubmissionService: SubmissionService {
         if specs.contains(where: \.needsNewFeatureLevel), let rejection = await settingsService.raiseFeatureLevel() {
             let others = await validateAndSubmit(specs.filter { !$0.needsNewFeatureLevel })
             let rejected = specs.filter(\.needsNewFeatureLevel).map { _ in SubmissionOutcome.rejected(rejection) }
-            return mergeOutcomes(rejected, others, isFirst: specs.map(\.needsNewFeatureLevel))
+            return interleaveOutcomes(rejected, others, takingFromFirstWhere: specs.map(\.needsNewFeatureLevel))
         }
         var specs = specs
         let required = specs.map(\.requiredTypes)
@@ -60,24 +60,26 @@ struct NodeSubmissionService: SubmissionService {
         let parents = await dependencyResolver.resolveDependencies(of: &specs) { validationFailures[$0] == nil }
         let rejections = validationFailures.enumerated().map { position, failure in failure ?? parents[position] }
         let valid = zip(specs, rejections).filter { $0.1 == nil }.map(\.0)
-        return mergeOutcomes(
+        return interleaveOutcomes(
             valid.isEmpty ? [] : await acceptOrForward(valid), rejections.compactMap { $0.map { .rejected($0) } },
-            isFirst: rejections.map { $0 == nil })
+            takingFromFirstWhere: rejections.map { $0 == nil })
     }
 
     /// Returns whether a task can be accepted without looking up types or dependencies, which is true of most tasks.
     private func canAcceptWithoutLookup(_ spec: TaskSpec) -> Bool {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
             && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
-            && (components.slots.serves(spec.type) || node.capabilities.taskTypesOfWorkers.contains(spec.type))
+            && (components.slots.hasHandler(forTaskType: spec.type)
+                || node.capabilities.taskTypesOfWorkers.contains(spec.type))
     }
 
-    /// Interleaves the outcomes of two parts of a submission to restore the original order.
-    private func mergeOutcomes(
-        _ first: [SubmissionOutcome], _ second: [SubmissionOutcome], isFirst: [Bool]
+    /// Interleaves the outcomes of two parts of a submission to restore the original order. Each Boolean in the last
+    /// argument is true if the outcome at its position comes from `first`.
+    private func interleaveOutcomes(
+        _ first: [SubmissionOutcome], _ second: [SubmissionOutcome], takingFromFirstWhere: [Bool]
     ) -> [SubmissionOutcome] {
         var (first, second) = (first[...], second[...])
-        return isFirst.map { isFirst in
+        return takingFromFirstWhere.map { isFirst in
             (isFirst ? first.popFirst() : second.popFirst())
                 ?? .rejected(.unavailable("the task could not be routed to a node; try again"))
         }
@@ -85,50 +87,51 @@ struct NodeSubmissionService: SubmissionService {
 
     /// Accepts validated tasks on this node, and forwards those that it cannot accept to other nodes.
     private func acceptOrForward(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        if specs.contains(where: { $0.homeShard != nil }) { return await submitMixedBatch(specs) }
+        if specs.contains(where: { $0.homeShard != nil }) { return await submitKeyedAndUnkeyedTasks(specs) }
         switch await components.queue.submit(specs) {
         case .success(let tasks): return tasks.map(SubmissionOutcome.accepted)
         case .failure(.unconfirmed(let ids)): return ids.map { .rejected(.unconfirmed($0)) }
-        case .failure(.full): return await submitUpToCapacity(specs)
+        case .failure(.full): return await acceptUpToCapacityAndForwardRest(specs)
         case .failure(.queueFull(let queue, let localCapacity)):
-            return await submitForwardingOverflow(specs, localCapacity: localCapacity, in: queue)
+            return await acceptAndForwardOverflow(specs, localCapacity: localCapacity, inQueue: queue)
         case .failure(.diskFull):
             return await forwarder.forwardSubmission(
                 specs, after: .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)]))
         case .failure(.notAnOwner):
-            return await forwarder.forwardSubmission(specs, after: await notAcceptingRejection())
+            return await forwarder.forwardSubmission(specs, after: await rejectionWhileNotAcceptingTasks())
         }
     }
 
-    private func notAcceptingRejection() async -> SubmissionRejection {
+    private func rejectionWhileNotAcceptingTasks() async -> SubmissionRejection {
         .unavailable(await components.queue.notAcceptingReason)
     }
 
     /// Accepts as many leading tasks as this node has capacity for, and forwards the remainder.
-    private func submitUpToCapacity(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+    private func acceptUpToCapacityAndForwardRest(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let count = await components.queue.acceptableTaskCount(of: specs)
         guard count > 0, count < specs.count else {
             return await forwarder.forwardSubmission(
-                specs, after: .full(retryAfter: await components.queue.secondsUntilCapacity(for: specs)))
+                specs, after: .full(retryAfter: await components.queue.secondsUntilCapacityIsAvailable(for: specs)))
         }
         let first = await validateAndSubmit(Array(specs.prefix(count)))
         let remainder = Array(specs.dropFirst(count))
         return first
             + (await forwarder.forwardSubmission(
-                remainder, after: .full(retryAfter: await components.queue.secondsUntilCapacity(for: remainder))))
+                remainder,
+                after: .full(retryAfter: await components.queue.secondsUntilCapacityIsAvailable(for: remainder))))
     }
 
-    private func submitMixedBatch(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+    private func submitKeyedAndUnkeyedTasks(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let keyed = specs.filter { $0.homeShard != nil }
         if keyed.count == specs.count { return await keyRouter.submitKeyed(specs) }
         async let keyedOutcomes = keyRouter.submitKeyed(keyed)
         let others = await acceptOrForward(specs.filter { $0.homeShard == nil })
-        return mergeOutcomes(await keyedOutcomes, others, isFirst: specs.map { $0.homeShard != nil })
+        return interleaveOutcomes(await keyedOutcomes, others, takingFromFirstWhere: specs.map { $0.homeShard != nil })
     }
 
     /// Accepts up to `localCapacity` tasks of `queue` on this node, and forwards the remainder to nodes that have their
     /// own share of the queue's limit.
-    private func submitForwardingOverflow(_ specs: [TaskSpec], localCapacity: Int, in queue: String) async
+    private func acceptAndForwardOverflow(_ specs: [TaskSpec], localCapacity: Int, inQueue queue: String) async
         -> [SubmissionOutcome]
     {
         var taken = 0
@@ -139,12 +142,12 @@ struct NodeSubmissionService: SubmissionService {
         }
         let localSpecs = zip(specs, isOverflow).filter { !$0.1 }.map(\.0)
         let others = zip(specs, isOverflow).filter(\.1).map(\.0)
-        // A concurrent submission may have used the capacity. The recursion still terminates, because the capacity is
-        // then smaller.
+        // A concurrent submission may have used up the capacity, in which case this function is called again. The
+        // recursion terminates, because the local capacity is smaller each time.
         let localOutcomes = localSpecs.isEmpty ? [] : await validateAndSubmit(localSpecs)
-        return mergeOutcomes(
+        return interleaveOutcomes(
             await forwarder.forwardSubmission(others, after: .queueFull(queue, in: node.settings)), localOutcomes,
-            isFirst: isOverflow)
+            takingFromFirstWhere: isOverflow)
     }
 
     /// Validates a workflow and stores all of it in one ledger: this node's ledger, or that of the first peer that has
@@ -169,14 +172,16 @@ struct NodeSubmissionService: SubmissionService {
         case .success(let tasks): return .accepted(tasks)
         case .failure(.unconfirmed(let ids)): return .rejected(.unconfirmed(ids[0]), step: nil)
         case .failure(.full):
-            reason = .full(retryAfter: await components.queue.secondsUntilCapacity(for: workflow.steps.map(\.spec)))
+            reason = .full(
+                retryAfter: await components.queue.secondsUntilCapacityIsAvailable(for: workflow.steps.map(\.spec)))
         case .failure(.queueFull(let queue, _)): reason = .queueFull(queue, in: node.settings)
         case .failure(.diskFull):
             reason = .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)])
-        case .failure(.notAnOwner): reason = await notAcceptingRejection()
+        case .failure(.notAnOwner): reason = await rejectionWhileNotAcceptingTasks()
         }
-        let outcomes = await forwarder.forwardBatch(workflow.steps.count + 1, isAtomic: true, after: reason) {
-            workflow.specs(ids: $1)
+        let outcomes = await forwarder.forwardBatch(taskCount: workflow.steps.count + 1, isAtomic: true, after: reason)
+        {
+            workflow.rootAndStepSpecs(ids: $1)
         }
         var accepted: [AcceptedTask] = []
         for outcome in outcomes {
@@ -192,7 +197,7 @@ struct NodeSubmissionService: SubmissionService {
 extension SubmissionRejection {
     /// Returns the rejection for a full queue, with the queue's limits from `settings`.
     static func queueFull(_ queue: String, in settings: ClusterSettings?) -> SubmissionRejection {
-        let limits = settings?.queue(queue)
+        let limits = settings?.queueSettings(named: queue)
         return .queueFull(queue, limit: QueueBounds(length: limits?.maxLength, bytes: limits?.maxBytes), retryAfter: 1)
     }
 }

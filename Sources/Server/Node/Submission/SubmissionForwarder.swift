@@ -14,34 +14,35 @@ struct SubmissionForwarder: Sendable {
 
     private var components: NodeComponents { node.components }
 
-    /// Forwards tasks in one hop to the least loaded member that accepts work, and offers any that do not fit to the
-    /// next member.
+    /// Forwards tasks to the least loaded member that accepts work, and offers any that do not fit to the next member.
+    /// Members do not forward the tasks again.
     ///
     /// If a member does not respond in time, it may have accepted the tasks, so no other member is tried for them. A
-    /// member whose disk is full is skipped for `Limits.fullDiskCacheTTL`. Neither a full disk nor an exhausted share
-    /// of a queue's length counts against `Limits.forwardAttempts`.
+    /// member whose disk is full is skipped for `Limits.fullDiskCacheTTL`. A rejection because of a full disk or a full
+    /// queue does not count against `Limits.forwardAttempts`.
     func forwardSubmission(_ specs: [TaskSpec], after rejection: SubmissionRejection) async -> [SubmissionOutcome] {
         var outcomes: [SubmissionOutcome] = []
-        for part in specs.splitIntoBatches(within: .forwardRequest, cost: \.cost).map(Array.init) {
-            outcomes += await forwardBatch(part.count, isAtomic: false, after: rejection) { range, _ in
+        for part in specs.splitIntoBatches(within: .forwardRequest, byteSize: \.cost).map(Array.init) {
+            outcomes += await forwardBatch(taskCount: part.count, isAtomic: false, after: rejection) { range, _ in
                 Array(part[range])
             }
         }
         return outcomes
     }
 
-    /// Forwards `count` tasks that fit in one message.
+    /// Forwards a batch of tasks that fits in one message, and returns one outcome per task.
     ///
     /// - Parameters:
     ///   - isAtomic: whether a single node must accept all of the tasks.
     ///   - makeSpecs: returns the specs for a range of the tasks, given the IDs that they will have on the target node.
     func forwardBatch(
-        _ count: Int, isAtomic: Bool, after rejection: SubmissionRejection,
-        _ makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
+        taskCount count: Int, isAtomic: Bool, after rejection: SubmissionRejection,
+        makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
     ) async -> [SubmissionOutcome] {
         let deadline = node.now + Limits.ownerRetryTimeout
         while true {
-            let outcomes = await forwardToLeastLoadedPeers(count, isAtomic: isAtomic, after: rejection, makeSpecs)
+            let outcomes = await forwardToLeastLoadedPeers(
+                taskCount: count, isAtomic: isAtomic, after: rejection, makeSpecs: makeSpecs)
             // Retry while this node hands over its ledgers, because the other nodes may briefly be between two views.
             guard case .rejected(.unavailable)? = outcomes.first, node.now < deadline, !Task.isCancelled,
                 await components.queue.isHandingOver
@@ -51,13 +52,13 @@ struct SubmissionForwarder: Sendable {
     }
 
     private func forwardToLeastLoadedPeers(
-        _ count: Int, isAtomic: Bool, after rejection: SubmissionRejection,
-        _ makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
+        taskCount count: Int, isAtomic: Bool, after rejection: SubmissionRejection,
+        makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
     ) async -> [SubmissionOutcome] {
         var rejection = rejection
         var outcomes: [SubmissionOutcome] = []
         var tries = 0
-        for target in await forwardTargets() where tries < Limits.forwardAttempts {
+        for target in await forwardingTargets() where tries < Limits.forwardAttempts {
             if let directory = fullDisks.fullDataDirectory(of: target.id.name, at: node.now) {
                 rejection = rejection.combined(with: .diskFull([FullDisk(node: target.id.name, directory: directory)]))
                 continue
@@ -65,7 +66,7 @@ struct SubmissionForwarder: Sendable {
             var portion = outcomes.count..<count
             var isFirst = true
             forwarding: while !portion.isEmpty {
-                switch await sendForwardRequest(portion, to: target, makeSpecs) {
+                switch await sendForwardRequest(forTasksAt: portion, to: target, makeSpecs: makeSpecs) {
                 case .settled(let settled):
                     outcomes += settled
                     break forwarding
@@ -73,7 +74,8 @@ struct SubmissionForwarder: Sendable {
                     rejection = rejection.combined(with: .full(retryAfter: retryAfter))
                     if isFirst { tries += 1 }
                     guard isFirst, !isAtomic, fitting > 0, fitting < portion.count else { break forwarding }
-                    // Resend the tasks that fit only once, because the capacity may be gone by the time they arrive.
+                    // Resend the tasks that would fit, but only once, because the capacity may be gone by the time they
+                    // arrive.
                     isFirst = false
                     portion = portion.prefix(fitting)
                 case .queueFull(let fitting, let queue):
@@ -97,7 +99,7 @@ struct SubmissionForwarder: Sendable {
     }
 
     private enum ForwardOutcome {
-        /// The tasks were accepted, or their fate is unknown. Either way, they must not be sent to another node.
+        /// The tasks were accepted, or may have been. In both cases, they must not be sent to another node.
         case settled([SubmissionOutcome])
         case full(fitting: Int, retryAfter: Int)
         case queueFull(fitting: Int, queue: String)
@@ -106,16 +108,19 @@ struct SubmissionForwarder: Sendable {
     }
 
     private func sendForwardRequest(
-        _ range: Range<Int>, to target: Target, _ makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
+        forTasksAt range: Range<Int>, to target: Target, makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
     ) async -> ForwardOutcome {
-        let ids = await components.queue.makeIDs(for: target.ledger, count: range.count)
+        let ids = await components.queue.makeTaskIDs(for: target.ledger, count: range.count)
         let specs = makeSpecs(range, ids)
         let unconfirmed = ForwardOutcome.settled(ids.map { .rejected(.unconfirmed($0)) })
         let request = ForwardRequest(ids: ids, specs: specs)
         switch await node.rpc.call(.forward, request, of: target.id, within: .seconds(5)) {
         case .success(.accepted(let accepted, let holders)) where accepted.count == specs.count:
             node.meters.forwarded.add(accepted.count)
-            return .settled(zip(accepted, specs).map { .accepted(makeAcceptedTask($0, $1, at: target, holders)) })
+            return .settled(
+                zip(accepted, specs).map {
+                    .accepted(makeAcceptedTask(id: $0, spec: $1, at: target, replicaNodes: holders))
+                })
         case .success(.accepted): return unconfirmed
         case .success(.full(let fitting, let retryAfter)):
             let bound = 1...UInt32(Limits.retryAfterSeconds)
@@ -131,7 +136,7 @@ struct SubmissionForwarder: Sendable {
         }
     }
 
-    private func makeAcceptedTask(_ id: TaskID, _ spec: TaskSpec, at target: Target, _ holders: [NodeName])
+    private func makeAcceptedTask(id: TaskID, spec: TaskSpec, at target: Target, replicaNodes holders: [NodeName])
         -> AcceptedTask
     {
         AcceptedTask(
@@ -147,7 +152,7 @@ struct SubmissionForwarder: Sendable {
     }
 
     /// Returns the members that have their own ledger and accept work, least loaded first.
-    private func forwardTargets() async -> [Target] {
+    private func forwardingTargets() async -> [Target] {
         guard let view = node.view else { return [] }
         let members = await components.membership.members
         let loads = Dictionary(members.map { ($0.id, $0.load) }, uniquingKeysWith: { first, _ in first })
@@ -167,15 +172,15 @@ extension Bound {
 }
 
 extension Limits {
-    /// The number of nodes to which a submission is forwarded before it is rejected.
+    /// The maximum number of peers to which a submission is forwarded before it is rejected.
     static let forwardAttempts = 3
     /// How long a node that reported a full disk is skipped as a forwarding target.
     static let fullDiskCacheTTL = Duration.seconds(1)
 }
 
 extension TaskSpec {
-    /// The status that the owner reports for a newly accepted task, unless earlier tasks with its ordering key block
-    /// it.
+    /// The status that the owner reports for a newly accepted task. This value does not reflect whether earlier tasks
+    /// with the same ordering key block the task.
     var initialStatus: TaskStatus {
         !dependencies.isEmpty || startsBlocked && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
     }

@@ -2,8 +2,8 @@ import ApusEventLoop
 
 /// A timer for the earliest deadline of a state machine, on any clock.
 ///
-/// A pending alarm only moves to earlier times. If it fires too early, its owner checks the deadline and sets it again,
-/// which is cheaper than creating a timer for each event.
+/// Setting a pending alarm can only make it fire earlier. If the alarm fires before the current deadline, the caller
+/// sets it again, which is cheaper than creating a timer for each event.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class Alarm<Time: Comparable & Sendable>: @unchecked Sendable {
@@ -14,11 +14,11 @@ final class Alarm<Time: Comparable & Sendable>: @unchecked Sendable {
 
     /// Schedules `action` for `due`, unless the alarm is already set for that time or earlier.
     ///
-    /// - Parameter wait: The time from now until `due`.
-    func set(for due: Time, after wait: @autoclosure () -> Duration, _ action: @escaping @Sendable () -> Void) {
+    /// - Parameter timeUntilDue: The time from now until `due`.
+    func set(for due: Time, after timeUntilDue: @autoclosure () -> Duration, _ action: @escaping @Sendable () -> Void) {
         if let pending, pending.due <= due { return }
         cancel()
-        let timer = scheduler.schedule(after: max(wait(), .zero)) { [self] in
+        let timer = scheduler.schedule(after: max(timeUntilDue(), .zero)) { [self] in
             pending = nil
             action()
         }

@@ -1,5 +1,5 @@
-/// Holds a large value so that it can be deallocated off the event loop. The value must be moved in from its last
-/// reference, or another holder would end up deallocating it.
+/// Holds a large value so that it can be deallocated off the event loop. The caller must pass in the last reference to
+/// the value. Otherwise, the value is deallocated wherever the other reference is released.
 ///
 /// `@unchecked`: after `init`, accessed only by the thread that releases the value.
 package final class DeferredRelease: @unchecked Sendable {

@@ -1,26 +1,28 @@
 import ApusPrimitives
 
-/// A wall clock for expiring data. A forward jump applies only after it has persisted, because the clock may soon be
-/// corrected and deleted data cannot be restored. A backward jump applies immediately.
+/// A wall clock for deciding when data expires. A forward jump of the system clock is ignored until it has lasted for
+/// `Limits.clockJumpHoldoff`, because the clock may soon be corrected and deleted data cannot be restored. A backward
+/// jump applies immediately.
 struct StableWallClock {
-    /// Wall clock minus CLOCK_BOOTTIME, in milliseconds.
+    /// The accepted difference between the wall clock and CLOCK_BOOTTIME, in milliseconds. Nil before the first
+    /// reading.
     private var offsetMilliseconds: Int64?
     private var aheadSince: Instant?
 
-    mutating func stabilizedTimestamp(_ wall: Timestamp, boottime: Instant) -> Timestamp {
+    mutating func stabilizedTimestamp(_ wallClockTime: Timestamp, boottime: Instant) -> Timestamp {
         let up = boottime.nanoseconds / 1_000_000
-        let present = wall.milliseconds - up
+        let present = wallClockTime.milliseconds - up
         guard let settled = offsetMilliseconds, present > settled + Limits.clockJumpThreshold.milliseconds else {
             offsetMilliseconds = present
             aheadSince = nil
-            return wall
+            return wallClockTime
         }
         let since = aheadSince ?? boottime
         aheadSince = since
         if boottime - since > Limits.clockJumpHoldoff {
             offsetMilliseconds = present
             aheadSince = nil
-            return wall
+            return wallClockTime
         }
         return Timestamp(milliseconds: up + settled)
     }
@@ -29,6 +31,6 @@ struct StableWallClock {
 extension Limits {
     /// The smallest forward change of the wall clock between two readings that counts as a jump.
     static let clockJumpThreshold = Duration.seconds(10)
-    /// How long a forward jump must persist before it applies.
+    /// How long a forward jump of the wall clock must last before `StableWallClock` accepts it.
     static let clockJumpHoldoff = Duration.seconds(3600)
 }

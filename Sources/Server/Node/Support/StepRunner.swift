@@ -13,9 +13,9 @@ final class StepRunner: @unchecked Sendable {
 
     /// Calls `step` repeatedly until it returns true. Concurrent jobs run round-robin, so other work waits for only
     /// one step, however many jobs are active.
-    func run(_ step: @escaping () -> Bool) {
-        // Most searches finish in their first step, so run it now. If other jobs are queued, wait, so that a burst
-        // of requests cannot run one step each.
+    func runUntilTrue(_ step: @escaping () -> Bool) {
+        // Most searches finish in their first step, so run that step now if no other job is queued. Otherwise, queue
+        // the job, so that a burst of requests cannot block the event loop with one step each.
         if jobs.isEmpty, step() { return }
         jobs.append(step)
         if jobs.count == 1 { scheduleNextStep() }

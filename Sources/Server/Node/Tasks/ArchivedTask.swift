@@ -6,11 +6,11 @@ import Foundation
 /// initializer returns nil for a malformed document.
 struct ArchivedTask {
     let status: TaskStatus
-    /// The result's JSON, exactly as stored.
+    /// The result's JSON, exactly as stored. Nil if the result is absent or `null`.
     let result: [UInt8]?
     let failure: TaskFailure?
 
-    init?(_ document: [UInt8]) {
+    init?(document: [UInt8]) {
         guard let members = Self.rawJSONMembers(of: document),
             let status = members["status"].flatMap(Self.unquotedString),
             let known = TaskStatus(name: status)
@@ -18,7 +18,7 @@ struct ArchivedTask {
         self.status = known
         result = members["result"].flatMap { $0.elementsEqual("null".utf8) ? nil : Array($0) }
         failure = members["error"].flatMap { error in
-            (try? JSONDecoder().decode(Failure.self, from: Data(error)))  // Dropped: a malformed error counts as no error.
+            (try? JSONDecoder().decode(Failure.self, from: Data(error)))  // Dropped: a JSON decoding error; the task's status is usable without its failure details.
                 .map { TaskFailure(type: $0.type, message: $0.message, isRetryable: $0.retryable) }
         }
     }
@@ -29,7 +29,7 @@ struct ArchivedTask {
         var retryable: Bool
     }
 
-    /// The task's outcome in the form that dependent tasks receive.
+    /// The task's outcome in the form that dependent tasks receive. Nil if the status is not final.
     var outcome: ParentOutcome? { ParentOutcome(status, result: result.map { .inline($0) }, failure: failure) }
 
     private static func unquotedString(_ value: ArraySlice<UInt8>) -> String? {
@@ -37,8 +37,10 @@ struct ArchivedTask {
         return String(validating: value.dropFirst().dropLast(), as: UTF8.self)
     }
 
-    /// Splits a JSON object into the raw bytes of its members, without validating the values. `JSONPullParser` would
-    /// reject the whole document because of a malformed payload or result, and dependent tasks would keep waiting.
+    /// Splits a JSON object into the raw bytes of its members, or returns nil if its structure is malformed.
+    ///
+    /// The values are not validated. `JSONPullParser` would reject the whole document because of a malformed payload or
+    /// result, and dependent tasks would then keep waiting.
     static func rawJSONMembers(of json: [UInt8]) -> [String: ArraySlice<UInt8>]? {
         guard json.first == UInt8(ascii: "{"), json.last == UInt8(ascii: "}") else { return nil }
         var members: [String: ArraySlice<UInt8>] = [:]
@@ -46,7 +48,7 @@ struct ArchivedTask {
         var (start, depth, isInString) = (1, 0, false)
         var position = 1
         let end = json.count - 1
-        func finishMember(at position: Int) -> Bool {
+        func tryFinishMember(endingAt position: Int) -> Bool {
             guard let name = key, start < position else { return false }
             members[name] = json[start..<position]
             key = nil
@@ -70,14 +72,14 @@ struct ArchivedTask {
                     key = name
                     start = position + 1
                 case UInt8(ascii: ",") where depth == 0:
-                    guard finishMember(at: position) else { return nil }
+                    guard tryFinishMember(endingAt: position) else { return nil }
                     start = position + 1
                 default: break
                 }
             }
             position += 1
         }
-        guard depth == 0, !isInString, finishMember(at: end) else { return nil }
+        guard depth == 0, !isInString, tryFinishMember(endingAt: end) else { return nil }
         return members
     }
 }

@@ -12,7 +12,7 @@ struct BlockerFinder: Sendable {
     private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
     private var workflowService: NodeWorkflowService { NodeWorkflowService(node: node) }
 
-    func explainOrderingKeyWait(_ inspection: TaskInspection, behind count: Int, at owner: NodeName) async
+    func explainOrderingKeyWait(_ inspection: TaskInspection, earlierTaskCount count: Int, at owner: NodeName) async
         -> Explanation
     {
         // After a failover, the first task can stay blocked until the new owner has scanned it.
@@ -35,7 +35,7 @@ struct BlockerFinder: Sendable {
             var head = Blocker(.task, id: headID)
             if let found = await finder.inspectTask(headID, at: owner) {
                 let task = makeSnapshot(of: found.record, owner: owner)
-                head = makeBlocker(for: task, waiting: await waitReasons.waitReason(found.cause, of: task))
+                head = makeBlocker(for: task, waitReason: await waitReasons.waitReason(for: found.cause, of: task))
             }
             explanation = Explanation(
                 reason: .order, .init(start + (count == 1 ? ":" : ", starting with"), total: 1), blockers: [head])
@@ -44,17 +44,20 @@ struct BlockerFinder: Sendable {
         return explanation
     }
 
-    /// An owner of version 1.2 does not report the first task of an ordering key, so its task list is searched instead.
+    /// Searches the owner's task list for the first unfinished task with the ordering key of `spec`, because an owner
+    /// that runs Apus 1.2 does not report that task. Returns nil if the search fails.
     private func findFirstTaskOfOrderingKey(of spec: TaskSpec, at owner: NodeName) async -> TaskID? {
         guard await node.rpc.peerSupports(owner) else { return nil }
-        // The head is usually the key's only task that is not blocked, so the long list of blocked tasks comes last.
+        // The key's first task is usually its only task that is not blocked, so search the long list of blocked tasks
+        // last.
         let passes: [Set<TaskStatus>] = [[.scheduled, .pending, .processing], [.blocked]]
         for statuses in passes {
             var request = ListRequest(TaskQuery(statuses: statuses), limit: Limits.pageTasks)
             request.text = spec.orderingKey
             for _ in 0..<Limits.headSearchPages {
                 let reply = await node.rpc.call(.list, request, at: owner, within: .seconds(2))
-                guard let page = node.valueOrLog(reply, at: .request, TaskExplainer.incompleteExplanation) else {
+                guard let page = node.valueOrLogError(reply, at: .request, effect: TaskExplainer.incompleteExplanation)
+                else {
                     return nil
                 }
                 let head = page.tasks.first { task in
@@ -69,11 +72,11 @@ struct BlockerFinder: Sendable {
         return nil
     }
 
-    func explainDependencies(of record: TaskRecord, _ task: TaskSnapshot) async -> Explanation {
+    func explainDependencies(of record: TaskRecord, snapshot task: TaskSnapshot) async -> Explanation {
         let awaited = task.unfinishedDependencies
         guard awaited.isEmpty else {
-            let blockers = await concurrentMap(Array(awaited.prefix(Limits.blockers))) { [self] known in
-                known.kind == .signal ? known : await resolveBlocker(known)
+            let blockers = await concurrentMap(Array(awaited.prefix(Limits.blockers))) { [self] partialBlocker in
+                partialBlocker.kind == .signal ? partialBlocker : await fetchBlockerDetails(partialBlocker)
             }
             let completed = task.parents.count { $0?.end == .completed }
             var needed = task.spec.dependencies.needed.map { Int($0) - completed } ?? awaited.count
@@ -96,7 +99,7 @@ struct BlockerFinder: Sendable {
                 return Explanation(reason: .dependencies, .init("Waiting for", total: steps.count), blockers: steps)
             }
         } else if record.awaitsGroup, let group = task.spec.join?.group {
-            let steps = await unfinishedSteps(in: group, of: task.spec.workflow?.workflow)
+            let steps = await unfinishedSteps(inGroup: group, of: task.spec.workflow?.workflow)
             if !steps.isEmpty {
                 let start = "Waiting for the steps of group \"\(group)\", including"
                 let sentence = Explanation.BlockerSentence(start, total: min(steps.count, 3))
@@ -114,25 +117,27 @@ struct BlockerFinder: Sendable {
     private func blockingSteps(of workflow: TaskSnapshot) async -> [Blocker] {
         let workflowBlockers = await workflowService.workflowProgress(of: [workflow])[workflow.id]?.blockers ?? []
         return await concurrentMap(Array(workflowBlockers.prefix(Limits.blockers))) { [self] workflowBlocker in
-            var step = await resolveBlocker(Blocker(.task, id: workflowBlocker.task))
+            var step = await fetchBlockerDetails(Blocker(.task, id: workflowBlocker.task))
             // The workflow's owner knows why a ready step has not started.
             if step.status == .pending, workflowBlocker.reason != .retrying { step.activity = workflowBlocker.text }
             return step
         }
     }
 
-    private func unfinishedSteps(in group: String, of workflow: TaskID?) async -> [Blocker] {
+    private func unfinishedSteps(inGroup group: String, of workflow: TaskID?) async -> [Blocker] {
         var query = TaskQuery(statuses: [.scheduled, .blocked, .pending, .processing])
         (query.workflow, query.limit, query.scanLimit) = (workflow, Limits.pageTasks, Limits.searchScanLimit)
         return await taskService.tasks(matching: query).tasks.filter { $0.spec.group == group }.suffix(Limits.blockers)
             .reversed()
             .map {
-                makeBlocker(for: $0, waiting: $0.waiting)
+                makeBlocker(for: $0, waitReason: $0.waiting)
             }
     }
 
-    private func resolveBlocker(_ known: Blocker) async -> Blocker {
-        guard let id = known.id, case .found(let task) = await finder.findTask(id, wait: .zero) else { return known }
+    private func fetchBlockerDetails(_ partialBlocker: Blocker) async -> Blocker {
+        guard let id = partialBlocker.id, case .found(let task) = await finder.findTask(id, wait: .zero) else {
+            return partialBlocker
+        }
         return makeBlocker(for: task)
     }
 
@@ -142,8 +147,8 @@ struct BlockerFinder: Sendable {
 
     /// Describes `task` as a blocker of another task.
     ///
-    /// - Parameter waiting: why the task has not started, if it is pending and the reason is known.
-    func makeBlocker(for task: TaskSnapshot, waiting: WaitReason? = nil) -> Blocker {
+    /// - Parameter waitReason: why the pending task has not started. Nil if the reason is unknown.
+    func makeBlocker(for task: TaskSnapshot, waitReason: WaitReason? = nil) -> Blocker {
         let spec = task.spec
         var blocker = Blocker(spec.isSignal ? .signal : .task, id: task.id)
         blocker.name = spec.isSignal ? spec.unique?.key : spec.workflow?.isStep == true ? spec.workflow?.ref : nil
@@ -152,7 +157,7 @@ struct BlockerFinder: Sendable {
         blocker.runAt = task.status == .scheduled ? task.dueAt : nil
         switch task.status {
         case .processing: blocker.activity = "running"
-        case .pending: blocker.activity = waiting?.displayName ?? "pending"
+        case .pending: blocker.activity = waitReason?.displayName ?? "pending"
         case .scheduled:
             blocker.activity =
                 (task.failure == nil ? "starting " : "retrying ")
@@ -171,7 +176,8 @@ struct BlockerFinder: Sendable {
 }
 
 extension TaskSnapshot {
-    /// The tasks and signals that this task still waits for, with only the facts that its own record has.
+    /// The tasks and signals that this task still waits for. They are built from this task's record alone, so they lack
+    /// details such as their status.
     fileprivate var unfinishedDependencies: [Blocker] {
         var open: [(id: TaskID, signal: String?)] = awaited.filter(\.isOpen).map { ($0.id, $0.signal) }
         if open.isEmpty {
@@ -184,7 +190,7 @@ extension TaskSnapshot {
 }
 
 extension TaskRecord {
-    /// The names of the signals among the dependencies that have not been sent.
+    /// The names of the signals that this task depends on and that have not been sent yet.
     var unsentSignals: [String] {
         let open = pendingParents
         return spec.signalParents.filter { open.contains($0.task) }.map(\.name)

@@ -7,7 +7,8 @@ extension Call {
     /// Returns a task's record, once the task has finished or the requested wait has elapsed.
     static var lookup: Call<LookupRequest, LookupReply> {
         .init(.lookup, from: .members, .lookupRequest, .lookupReply, deferredBy: \.queue) { queue, request, _, reply in
-            queue.lookUpTask(request.id, wait: min(max(request.wait, .zero), .seconds(Limits.waitSeconds)), reply)
+            queue.lookUpTask(
+                request.id, waitingUpTo: min(max(request.wait, .zero), .seconds(Limits.waitSeconds)), reply: reply)
         }
     }
 
@@ -20,12 +21,12 @@ extension Call {
     /// Returns the matching dead letters, grouped by similarity.
     static var deadLetterGroups: Call<ListRequest, DeadLetterGroupsReply> {
         .init(.groups, from: .members, .listRequest, .groupsReply, deferredBy: \.queue) { queue, request, _, reply in
-            queue.groupDeadLetters(request, reply)
+            queue.collectDeadLetterGroups(matching: request, reply: reply)
         }
     }
 
-    /// Returns a task's history and wait cause. The reply is nil if the node does not own the task, or may not report
-    /// on it yet.
+    /// Returns a task's history and the reason why the task is waiting. The reply is nil if the node does not own the
+    /// task, or cannot confirm the task's state yet.
     static var inspect: Call<TaskID, TaskInspection?> {
         .init(.inspect, from: .members, .taskID, .inspection, by: \.queue) { queue, id, _ in queue.inspectTask(id) }
     }
@@ -47,7 +48,7 @@ extension Call {
     static var changeTask: Call<TaskChangeRequest, TaskChangeReply> {
         .init(.changeTask, from: .members, .taskChangeRequest, .taskChangeReply, deferredBy: \.queue) {
             queue, request, _, reply in
-            queue.handleTaskChange(request, reply)
+            queue.applyTaskChange(request, reply: reply)
         }
     }
 
@@ -65,14 +66,14 @@ extension Call {
     static var forward: Call<ForwardRequest, ForwardReply> {
         .init(.forward, from: .members, .forwardRequest, .forwardReply, deferredBy: \.queue) {
             queue, request, _, reply in
-            queue.handleForwardedTasks(request.specs, ids: request.ids, reply)
+            queue.acceptForwardedTasks(request.specs, ids: request.ids, reply: reply)
         }
     }
 
-    /// Submits tasks with keys to the home of those keys.
+    /// Submits tasks that have idempotency, ordering or deduplication keys to the node that owns those keys.
     static var submitKeyed: Call<KeyedRequest, KeyedReply> {
         .init(.keyed, from: .members, .keyedRequest, .keyedReply, deferredBy: \.queue) { queue, request, _, reply in
-            queue.handleKeyedSubmission(request, reply)
+            queue.acceptKeyedTasks(request, reply: reply)
         }
     }
 
@@ -86,8 +87,8 @@ extension Call {
 
     // MARK: Workflows and dependencies
 
-    /// Returns the records of a workflow and its tasks. The reply is nil if the node does not own the workflow, or may
-    /// not report on it yet.
+    /// Returns the records of a workflow and its tasks. The reply is nil if the node does not own the workflow, or
+    /// cannot confirm that it is still the owner.
     static var workflow: Call<TaskID, [TaskRecord]?> {
         .init(.workflow, from: .members, .taskID, .workflow, by: \.queue) { queue, id, _ in queue.workflowRecords(id) }
     }
@@ -102,7 +103,7 @@ extension Call {
 
     static var parentsFinished: Call<[ParentUpdate], Void> {
         .init(.parentsEnded, from: .members, .parentUpdates, .none, by: \.queue) { queue, updates, _ in
-            queue.parents.handleParentUpdates(updates, on: queue)
+            queue.parents.applyParentOutcomes(updates, on: queue)
         }
     }
 }
@@ -129,8 +130,8 @@ extension Codec {
     }
 
     static var forwardRequest: Codec<ForwardRequest> {
-        let ids = Codec.array(of: .taskID, upTo: Limits.batchTasks, "ids")
-        let specs = Codec.array(of: .taskSpec, upTo: Limits.batchTasks, "tasks")
+        let ids = Codec.array(of: .taskID, upTo: Limits.batchTasks, fieldName: "ids")
+        let specs = Codec.array(of: .taskSpec, upTo: Limits.batchTasks, fieldName: "tasks")
         return .init(
             { writer, request in
                 ids.write(&writer, request.ids)
@@ -143,15 +144,17 @@ extension Codec {
             })
     }
 
-    static var parents: Codec<[TaskID]> { .array(of: .taskID, upTo: Limits.parentsPerPoll, "parents") }
+    static var parents: Codec<[TaskID]> { .array(of: .taskID, upTo: Limits.parentsPerPoll, fieldName: "parents") }
     static var parentReplies: Codec<[ParentReply]> {
         .array(
-            of: .init({ $0.writeParentReply($1) }, { try $0.readParentReply() }), upTo: Limits.parentsPerPoll, "answers"
+            of: .init({ $0.writeParentReply($1) }, { try $0.readParentReply() }), upTo: Limits.parentsPerPoll,
+            fieldName: "answers"
         )
     }
     static var parentUpdates: Codec<[ParentUpdate]> {
         .array(
-            of: .init({ $0.writeParentUpdate($1) }, { try $0.readParentUpdate() }), upTo: Limits.parentsPerPoll, "news")
+            of: .init({ $0.writeParentUpdate($1) }, { try $0.readParentUpdate() }), upTo: Limits.parentsPerPoll,
+            fieldName: "news")
     }
     static var taskSpec: Codec<TaskSpec> { .init({ $0.writeTaskSpec($1) }, { try $0.readTaskSpec() }) }
     static var listReply: Codec<ListReply> { .init({ $0.writeListReply($1) }, { try $0.readListReply() }) }
@@ -192,6 +195,6 @@ extension Codec {
         .init({ $0.writeWorkflowExtensionRequest($1) }, { try $0.readWorkflowExtensionRequest() })
     }
     static var extensionDecision: Codec<ExtensionDecision> {
-        .init({ $0.writeUInt8($1.rawValue) }, { try $0.readExtensionDecision() })
+        .init({ $0.writeUInt8($1.rawValue) }, { try $0.readWorkflowExtensionDecision() })
     }
 }

@@ -36,7 +36,7 @@ extension NodeTaskService {
         if let payloads = change.newPayloads, let part = task.spec.workflow, part.isStep, !task.spec.isSubscriptionTask,
             task.status.isFinal, task.status != .completed
         {
-            if let reason = await settingsService.enableWorkflowRetries() { throw .unavailable(reason) }
+            if let reason = await settingsService.enableWorkflowRetriesReturningProblem() { throw .unavailable(reason) }
             // An owner that runs Apus 1.2 would retry the step alone, so try to retry the whole workflow first.
             if await settingsService.hasLowerFeatureLevel(owner, than: Limits.retryRulesFeatureLevel),
                 case .applied = try await applyChange(
@@ -56,7 +56,8 @@ extension NodeTaskService {
             }
             switch reply.decision {
             case .done where snapshot != nil || change == .purge: return .applied(change == .purge ? nil : snapshot)
-            // Retrying the workflow removed this step, because the step that had added it was undone.
+            // The step no longer exists: retrying the workflow undid the step that had added it, which also removed
+            // this step.
             case .done where task.spec.addedBy != nil && change.newPayloads != nil: return .applied(task)
             case .done, .unsettled:
                 throw .unavailable(
@@ -76,14 +77,14 @@ extension NodeTaskService {
     }
 
     func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome {
-        let (filter, uncertainNodes) = await waitReasons.listRequest(query, limit: 0)
-        // These nodes did not report which types they serve, so the filter cannot be evaluated.
+        let (filter, uncertainNodes) = await waitReasons.makeListRequest(for: query, limit: 0)
+        // Without knowing which task types these nodes serve, the filter cannot be evaluated, so cancel nothing.
         guard uncertainNodes.isEmpty else {
             return CancelAllOutcome(cancelled: 0, requested: 0, next: nil, missing: uncertainNodes)
         }
         let request = CancelAllRequest(isDryRun: isDryRun, filter: filter)
         let (responses, missing) = await fanOut.broadcastChange(
-            .cancelAll, request, featureLevel: filter.requiredFeatureLevel, isCommitted: \.isCommitted)
+            .cancelAll, request, requiredFeatureLevel: filter.requiredFeatureLevel, isCommitted: \.isCommitted)
         return CancelAllOutcome(
             cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },
             requested: responses.reduce(0) { $0 + Int(clamping: $1.requested) },
@@ -94,7 +95,7 @@ extension NodeTaskService {
 }
 
 extension TaskChange {
-    /// Nil unless this is a retry.
+    /// The payloads that a retry replaces, which may be none. Nil if the change is not a retry.
     fileprivate var newPayloads: [NewPayload]? {
         switch self {
         case .retry: []

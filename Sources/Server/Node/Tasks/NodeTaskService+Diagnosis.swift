@@ -12,8 +12,8 @@ extension NodeTaskService {
         let record = inspection.record
         let snapshot = TaskSnapshot(
             record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
-        var explanation = await explainer.explainTask(inspection, snapshot, owner)
-        explanation.waiting = await waitReasons.waitReason(inspection.cause, of: snapshot)
+        var explanation = await explainer.explainTaskState(inspection, snapshot: snapshot, owner: owner)
+        explanation.waiting = await waitReasons.waitReason(for: inspection.cause, of: snapshot)
         return TaskDiagnosis(
             task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
             truncatedCount: Int(record.history.truncatedCount), explanation: explanation)
@@ -24,11 +24,11 @@ extension NodeTaskService {
     func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup {
         let (inspection, present, _) = try await finder.queryOwner(of: id) { await finder.inspectTask(id, at: $1) }
         let (now, wallClock) = (node.now, node.timestamp.milliseconds)
-        let historicalState = inspection.record.state(at: time) {
+        let historicalState = inspection.record.historicalState(at: time) {
             Timestamp(milliseconds: wallClock + ($0 - now).milliseconds)
         }
         switch historicalState {
-        case .found(let state): return .found(present.as(state))
+        case .found(let state): return .found(present.reverted(to: state))
         case .notAccepted: return .notAccepted(at: id.createdAt)
         case .notRetained(let since): return .notRetained(since: since)
         }
@@ -37,7 +37,7 @@ extension NodeTaskService {
 
 extension TaskSnapshot {
     /// Returns this snapshot as it was in an earlier state.
-    fileprivate func `as`(_ state: HistoricalTaskState) -> TaskSnapshot {
+    fileprivate func reverted(to state: HistoricalTaskState) -> TaskSnapshot {
         let isLast = state.status == status && state.run == run && state.finishedAt == finishedAt
         var earlier = TaskSnapshot(
             id: id, spec: spec, status: state.status, owner: nil, attempt: state.attempt, run: state.run,

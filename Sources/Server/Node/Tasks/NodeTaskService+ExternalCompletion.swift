@@ -55,7 +55,8 @@ extension NodeTaskService {
         }
     }
 
-    /// Generates a random fencing token for the completion, and stores a large value under that token.
+    /// Generates a random fencing token for the completion, and returns the completion with that token. A value that is
+    /// too large for the ledger is first stored as a large result.
     private func prepareCompletion(_ completion: ExternalCompletionRequest, for task: TaskSnapshot)
         async throws(TaskLookupError) -> (ExternalCompletion, FencingToken)
     {

@@ -14,22 +14,24 @@ struct NodeTaskService: TaskService {
     var largeResults: LargeResultClient { LargeResultClient(node: node) }
     var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
 
-    func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup {
-        await largeResults.attachingResult(pollTask(id, wait: wait), hasCapacity)
+    func task(_ id: TaskID, wait: Duration?, hasCapacityForBytes: @Sendable (Int) async -> Bool) async -> TaskLookup {
+        await largeResults.attachingLargeResult(
+            to: pollUntilFinished(id, waitingAtMost: wait), reserveResponseBytes: hasCapacityForBytes)
     }
 
-    private func pollTask(_ id: TaskID, wait: Duration?) async -> TaskLookup {
-        let deadline = node.now + (wait ?? .zero)
+    private func pollUntilFinished(_ id: TaskID, waitingAtMost: Duration?) async -> TaskLookup {
+        let deadline = node.now + (waitingAtMost ?? .zero)
         while true {
             let startedAt = node.now
             let remainder = max(deadline - startedAt, .zero)
-            // Wait in slices, so that a request ends soon after the client disconnects or the server stops.
+            // Wait in short intervals, so that a request ends soon after the client disconnects or the server stops.
             let response = await finder.findTask(id, wait: min(remainder, Limits.longPollSlice))
             if node.now >= deadline || Task.isCancelled { return response }
             switch response {
             case .found(let snapshot) where snapshot.status.isFinal: return response
             case .archived, .expired: return response
-            // If the ID's timestamp is far in the past or in the future, the task is not merely changing owners.
+            // A recently created task may be unknown only because it is changing owners. Stop waiting if the ID's
+            // timestamp is more than a minute from now.
             case .unknown where abs(id.createdAt.milliseconds - node.timestamp.milliseconds) > 60_000: return response
             case .found, .unknown, .unavailable: break
             }
@@ -44,7 +46,7 @@ struct NodeTaskService: TaskService {
     func result(of id: TaskID) async -> [UInt8]? {
         switch await task(id, wait: nil) {
         case .found(let task): task.result
-        case .archived(let document): ArchivedTask(document)?.result
+        case .archived(let document): ArchivedTask(document: document)?.result
         case .unknown, .expired, .unavailable: nil
         }
     }
@@ -68,9 +70,9 @@ struct NodeTaskService: TaskService {
 
     func tasks(matching query: TaskQuery) async -> TaskPage {
         // Request one extra task to detect whether there is another page.
-        let request = await waitReasons.listRequest(query, limit: query.limit + 1).request
+        let request = await waitReasons.makeListRequest(for: query, limit: query.limit + 1).request
         let (responses, missing) = await fanOut.queryAllLedgers(
-            .list, request, within: .seconds(2), featureLevel: request.requiredFeatureLevel)
+            .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
         // Drop tasks older than the newest point at which an owner stopped scanning, because that owner's older tasks
         // are unknown.
         let end = responses.values.compactMap(\.stoppedAt).max()
@@ -84,7 +86,7 @@ struct NodeTaskService: TaskService {
             task.waiting = listed.waiting
             return task
         }
-        await waitReasons.markUnserved(&tasks)
+        await waitReasons.markUnservedTasks(in: &tasks)
         return TaskPage(
             tasks: tasks,
             next: found.count > query.limit ? page.last?.record.id : end,
@@ -92,13 +94,14 @@ struct NodeTaskService: TaskService {
     }
 }
 
-/// Returns a value that never decreases over a task's lifetime, used to pick the newer of two records.
+/// Returns a rank that never decreases over a task's lifetime. Of two records of the same task, the one with the higher
+/// rank is newer.
 private func lifecycleRank(of record: TaskRecord) -> (UInt32, Int, UInt32) {
     (record.run, record.status.isFinal ? 1 : 0, record.attempts)
 }
 
 extension Limits {
-    /// The longest time for which one request of a long poll waits at the owner.
+    /// The maximum duration of one lookup request at a task's owner. A longer wait is split into several requests.
     static let longPollSlice = Duration.seconds(1)
     /// The delay between two lookups of a task that was not found.
     static let lookupRetryDelay = Duration.milliseconds(50)

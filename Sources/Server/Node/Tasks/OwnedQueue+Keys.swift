@@ -4,11 +4,12 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Handles keyed tasks whose home is this node, and moves keys between homes.
+/// Accepts tasks whose idempotency, ordering or deduplication keys this node owns, and transfers idempotency keys
+/// between nodes.
 extension OwnedQueue {
-    /// Accepts or deduplicates keyed tasks, and replies once the decisions are committed. The reply is nil if it is
-    /// unknown whether they were committed.
-    func handleKeyedSubmission(_ request: KeyedRequest, _ reply: @escaping @Sendable (KeyedReply?) -> Void) {
+    /// Accepts or deduplicates tasks whose keys this node owns, and replies once the decisions are committed. The reply
+    /// is nil if the commit cannot be confirmed.
+    func acceptKeyedTasks(_ request: KeyedRequest, reply: @escaping @Sendable (KeyedReply?) -> Void) {
         guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(request.home, on: self) else {
             return reply(.unavailable)
         }
@@ -21,9 +22,10 @@ extension OwnedQueue {
         do throws(KeyedRejection) {
             let number = commits.nextRequestNumber()
             let decisions = try owner.submit(
-                request.specs, ids: request.ids, isResend: request.isResend, home: request.home, request: number,
+                request.specs, ids: request.ids, isResend: request.isResend, homeLedger: request.home,
+                requestID: number,
                 at: node.now)
-            placement.whenReplicated(number, in: request.home, on: self) { isCommitted in
+            placement.whenReplicated(requestNumber: number, in: request.home, on: self) { isCommitted in
                 reply(isCommitted ? .decided(decisions, holders: self.owner.replicaNodes(of: request.home)) : nil)
             }
             scheduleTurn()
@@ -38,15 +40,16 @@ extension OwnedQueue {
         }
     }
 
-    /// Stores the keys that another home hands over, and replies with whether they were committed.
-    func handleKeyShipment(_ shipment: KeyShipment, _ reply: @escaping @Sendable (Bool) -> Void) {
+    /// Stores the idempotency keys that their previous owner transfers to this node, and replies with whether they were
+    /// committed.
+    func storeTransferredKeys(_ shipment: KeyShipment, replyIsCommitted reply: @escaping @Sendable (Bool) -> Void) {
         let number = commits.nextRequestNumber()
-        guard owner.receive(shipment, request: number) else { return reply(false) }
-        whenCommitted(number) { reply($0) }
+        guard owner.receive(shipment, requestID: number) else { return reply(false) }
+        whenCommitted(requestNumber: number) { reply($0) }
         scheduleTurn()
     }
 
-    func sendKeyShipment(_ shipment: KeyShipment) {
+    func transferIdempotencyKeys(_ shipment: KeyShipment) {
         node.logger.debug(
             "moving idempotency keys to another node",
             metadata: [
@@ -54,16 +57,17 @@ extension OwnedQueue {
                 "view": "\(shipment.view)",
             ])
         guard let home = (view?.ledger(shipment.to)?.primary.name).flatMap(node.nodeID) else {
-            return handleShipmentResult(shipment, false)
+            return finishKeyTransfer(shipment, succeeded: false)
         }
         node.rpc.call(.transferKeys, shipment, at: home, within: .seconds(2)) { [self] result in
-            let isBound = node.valueOrLog(result, at: .keys, "moving idempotency keys to \(home.name) will be retried")
-            onLoop { $0.handleShipmentResult(shipment, isBound ?? false) }
+            let isBound = node.valueOrLogError(
+                result, at: .keys, effect: "moving idempotency keys to \(home.name) will be retried")
+            onLoop { $0.finishKeyTransfer(shipment, succeeded: isBound ?? false) }
         }
     }
 
-    private func handleShipmentResult(_ shipment: KeyShipment, _ isBound: Bool) {
-        owner.handleShipmentResult(shipment, isBound: isBound, into: &effects)
+    private func finishKeyTransfer(_ shipment: KeyShipment, succeeded isBound: Bool) {
+        owner.finishKeyShipment(shipment, wasStored: isBound, into: &effects)
         scheduleTurn()
     }
 }

@@ -4,8 +4,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Explains why a task is not running. The owner reports the cause; the node that serves the request adds what only the whole
-/// cluster knows, such as the state of dependencies and workers.
+/// Explains why a task is not running. The task's owner reports the immediate cause, and this type adds information
+/// from the rest of the cluster, such as the state of dependencies and workers.
 struct TaskExplainer: Sendable {
     let node: NodeContext
 
@@ -14,7 +14,9 @@ struct TaskExplainer: Sendable {
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
     private var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: node) }
 
-    func explainTask(_ inspection: TaskInspection, _ task: TaskSnapshot, _ owner: NodeName) async -> Explanation {
+    func explainTaskState(_ inspection: TaskInspection, snapshot task: TaskSnapshot, owner: NodeName) async
+        -> Explanation
+    {
         let (due, queue, type) = (task.dueAt, task.spec.queue, task.spec.type)
         switch inspection.cause {
         case .ended:
@@ -43,11 +45,12 @@ struct TaskExplainer: Sendable {
                 until: due
             )
         case .dependencies:
-            var explanation = await blockerFinder.explainDependencies(of: inspection.record, task)
+            var explanation = await blockerFinder.explainDependencies(of: inspection.record, snapshot: task)
             explanation.until = inspection.record.isSuspended ? due : nil
             explanation.waitsFor = inspection.record.pendingParents
             return explanation
-        case .order(let count): return await blockerFinder.explainOrderingKeyWait(inspection, behind: count, at: owner)
+        case .order(let count):
+            return await blockerFinder.explainOrderingKeyWait(inspection, earlierTaskCount: count, at: owner)
         case .fence(let until):
             return Explanation(
                 reason: .fenced,
@@ -55,20 +58,22 @@ struct TaskExplainer: Sendable {
                 until: until.map { timestamp(of: $0) })
         case .queuePaused:
             return limitExplanation(
-                .queuePaused, "Queue \"\(queue)\" is paused. Resume it to run the task.", queue: queue)
-        case .queueLimited(let shortage): return await explainLimit(shortage, of: queue)
-        case .breakerOpen(let state): return explainBreaker(state, of: type, at: owner)
+                .queuePaused, detail: "Queue \"\(queue)\" is paused. Resume it to run the task.", queue: queue)
+        case .queueLimited(let shortage): return await explainLimit(shortage, ofQueue: queue)
+        case .breakerOpen(let state): return explainCircuitBreaker(state, ofTaskType: type, at: owner)
         case .typeLimited:
             let maximum = node.settings?.typeSettings(named: type).concurrency ?? 0
             return limitExplanation(
                 .typeLimit,
-                "Type \"\(type)\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")) on \(owner).",
-                type: type, value: Double(maximum))
+                detail:
+                    "Type \"\(type)\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")) on \(owner).",
+                taskType: type, limitValue: Double(maximum))
         case .ownerPaused:
             let reason = inspection.notReadyReason.map { ": \($0)" } ?? ""
             return Explanation(
                 reason: .ownerPaused, detail: "The task's owner, \(owner), cannot start tasks right now\(reason).")
-        case .awaitingIsolation, .behind, .next: return await explainReadyTaskWait(inspection.cause, task, owner)
+        case .awaitingIsolation, .behind, .next:
+            return await explainReadyTaskWait(inspection.cause, of: task, owner: owner)
         }
     }
 
@@ -76,17 +81,18 @@ struct TaskExplainer: Sendable {
         Timestamp(milliseconds: node.timestamp.milliseconds + (instant - node.now).milliseconds)
     }
 
-    private func explainReadyTaskWait(_ cause: WaitCause, _ task: TaskSnapshot, _ owner: NodeName) async -> Explanation
-    {
+    private func explainReadyTaskWait(_ cause: WaitCause, of task: TaskSnapshot, owner: NodeName) async -> Explanation {
         let (queue, type) = (task.spec.queue, task.spec.type)
-        if let detail = await unservedDeclarationMessage(for: type) {
+        if let detail = await messageIfDeclaredButNeverServed(taskType: type) {
             return Explanation(reason: .next, detail: detail, ahead: 0)
         }
-        if await !isServed(type) {
+        if await !anyNodeHasHandler(forTaskType: type) {
             guard node.capabilities.taskTypesOfWorkers.contains(type) else {
                 return Explanation(reason: .noHandler, detail: "No reachable node has a handler for type \"\(type)\".")
             }
-            return explainWorkerWait(await describeWorkerAvailability(for: task), await tasksAhead(of: task, owner))
+            return explainWaitForWorker(
+                availabilityText: await describeWorkerAvailability(for: task),
+                tasksAhead: await tasksAhead(of: task, owner: owner))
         }
         if node.queuesServedByNodes?.contains(queue) == false {
             return Explanation(
@@ -109,27 +115,27 @@ struct TaskExplainer: Sendable {
         }
     }
 
-    private func isServed(_ type: String) async -> Bool {
+    private func anyNodeHasHandler(forTaskType type: String) async -> Bool {
         if components.slots.taskTypes.contains(type) { return true }
         return await fanOut.collectStatuses().nodeSlots.contains { $0.taskTypes.contains(type) }
     }
 
-    /// Counts the ready tasks ahead of `task`. Workers take the best task among all owners, so the offers of every
-    /// owner are fetched.
-    private func tasksAhead(of task: TaskSnapshot, _ owner: NodeName) async -> OfferBook.TasksAhead {
+    /// Counts the ready tasks that workers would lease before `task`. Workers choose among the ready tasks of all
+    /// owners, so every owner is queried.
+    private func tasksAhead(of task: TaskSnapshot, owner: NodeName) async -> OfferBook.TasksAhead {
         let owners = Set(node.view?.ledgers.map(\.primary.name) ?? [])
         let offersRequest = WorkerLeaseRequest(
             worker: node.name, leaseMilliseconds: 0, taskTypes: [task.spec.type], offerLimit: Limits.offers.upperBound)
         let responses = await concurrentMap(owners.sorted()) { [self] owner in
             let response = await node.rpc.call(.acquireLeases, offersRequest, at: owner, within: .seconds(2))
-            return (owner, node.valueOrLog(response, at: .request, Self.incompleteExplanation)?.offers)
+            return (owner, node.valueOrLogError(response, at: .request, effect: Self.incompleteExplanation)?.offers)
         }
         var book = OfferBook(at: node.name)
-        book.setOwners(owners, shares: await components.workerRequests.queueWeights)
+        book.setOwners(owners, queueWeights: await components.workerRequests.queueWeights)
         for (owner, offers) in responses {
-            book.handlePollResult(offers, hasResponded: true, from: owner, at: node.now)
+            book.applyPollResult(offers, hasResponded: true, fromOwner: owner, at: node.now)
         }
-        return book.tasksAhead(of: task.id, from: owner)
+        return book.tasksAhead(of: task.id, ownedBy: owner)
     }
 
     static let incompleteExplanation = "the explanation of why a task is waiting omits some details"
@@ -151,7 +157,9 @@ struct TaskExplainer: Sendable {
             : "All \(slots) worker slots for type \"\(type)\" are busy."
     }
 
-    private func explainWorkerWait(_ availability: String, _ ahead: OfferBook.TasksAhead) -> Explanation {
+    private func explainWaitForWorker(availabilityText availability: String, tasksAhead ahead: OfferBook.TasksAhead)
+        -> Explanation
+    {
         let count = ahead.counts.values.reduce(0, +)
         guard count > 0 else { return Explanation(reason: .next, detail: availability, ahead: 0) }
         let parts = ahead.counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.map { "\($0.value) on \($0.key)" }
@@ -163,17 +171,20 @@ struct TaskExplainer: Sendable {
     }
 
     private func limitExplanation(
-        _ reason: Explanation.Reason, _ detail: String, queue: String? = nil, type: String? = nil, value: Double? = nil,
+        _ reason: Explanation.Reason, detail: String, queue: String? = nil, taskType type: String? = nil,
+        limitValue: Double? = nil,
         until: Timestamp? = nil
     ) -> Explanation {
         var blocker = Blocker(.limit, name: reason.rawValue)
-        (blocker.queue, blocker.taskType, blocker.value, blocker.runAt) = (queue, type, value, until)
+        (blocker.queue, blocker.taskType, blocker.value, blocker.runAt) = (queue, type, limitValue, until)
         var explanation = Explanation(reason: reason, detail: detail, until: until)
         explanation.blockers = [blocker]
         return explanation
     }
 
-    private func explainBreaker(_ state: BreakerState, of type: String, at owner: NodeName) -> Explanation {
+    private func explainCircuitBreaker(_ state: BreakerState, ofTaskType type: String, at owner: NodeName)
+        -> Explanation
+    {
         let failures = node.settings?.typeSettings(named: type).breaker?.failures
         let value = failures.map { Double($0) }
         let subject = "The circuit breaker for type \"\(type)\" on \(owner)"
@@ -184,18 +195,20 @@ struct TaskExplainer: Sendable {
             let until = timestamp(of: instant)
             return limitExplanation(
                 .breakerOpen,
-                "\(subject) is open \(cause). A trial task starts \(MessageText.timeUntil(until, from: node.timestamp)).",
-                type: type,
-                value: value, until: until)
+                detail:
+                    "\(subject) is open \(cause). A trial task starts \(MessageText.timeUntil(until, from: node.timestamp)).",
+                taskType: type,
+                limitValue: value, until: until)
         case .halfOpen:
             return limitExplanation(
-                .breakerOpen, "\(subject) is half-open \(cause). It closes if one trial task completes.", type: type,
-                value: value)
+                .breakerOpen, detail: "\(subject) is half-open \(cause). It closes if one trial task completes.",
+                taskType: type,
+                limitValue: value)
         }
     }
 
-    private func explainLimit(_ shortage: CreditShortage, of queue: String) async -> Explanation {
-        let limits = node.settings?.queue(queue)
+    private func explainLimit(_ shortage: CreditShortage, ofQueue queue: String) async -> Explanation {
+        let limits = node.settings?.queueSettings(named: queue)
         let rate = limits?.rate.map { Double($0) / 1000 }
         switch shortage {
         case .rate:
@@ -207,18 +220,20 @@ struct TaskExplainer: Sendable {
                 await reportBuilder.queueSummaries(from: fanOut.collectStatuses()).first { $0.name == queue }?.depth[
                     .pending] ?? 0
             if perSecond > 0, ready > 0 {
-                // The count comes from peers, so it is capped before the conversion.
+                // The count comes from peers and may be huge, so cap the estimate to keep the conversion to `Int` from
+                // trapping.
                 let seconds = Int(min(Double(ready) / perSecond, 1e9).rounded(.up))
                 detail += " With \(MessageText.formatCount(ready, "task")) ready, this one should start within "
                 detail += "\(MessageText.formatDuration(.seconds(seconds)))."
             }
-            return limitExplanation(.rateLimit, detail, queue: queue, value: rate)
+            return limitExplanation(.rateLimit, detail: detail, queue: queue, limitValue: rate)
         case .concurrency:
             let maximum = limits?.concurrency ?? 0
             return limitExplanation(
                 .concurrency,
-                "Queue \"\(queue)\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")).",
-                queue: queue, value: Double(maximum))
+                detail:
+                    "Queue \"\(queue)\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")).",
+                queue: queue, limitValue: Double(maximum))
         case .learning, .noHome:
             var explanation = Explanation(
                 reason: .homeUnreachable,
@@ -228,32 +243,32 @@ struct TaskExplainer: Sendable {
                 (.rateLimit, rate), (.concurrency, limits?.concurrency.map { Double($0) }),
             ]
             for (reason, value) in values where value != nil {
-                explanation.blockers += limitExplanation(reason, "", queue: queue, value: value).blockers
+                explanation.blockers += limitExplanation(reason, detail: "", queue: queue, limitValue: value).blockers
             }
             return explanation
         }
     }
 
-    /// Returns the owner's warning about its missing link to a task's executor, or nil if the owner reports no such
-    /// problem.
+    /// Returns the owner's warning that it has no connection to the node that runs the task. Returns nil if the owner
+    /// reports no such problem or does not respond.
     private func missingLinkWarning(from owner: NodeName, to executor: NodeName?) async -> String? {
         guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
         let response = await node.rpc.call(.status, (), at: owner, within: Limits.statusTimeout)
-        let status = node.valueOrLog(response, at: .request, Self.incompleteExplanation)
+        let status = node.valueOrLogError(response, at: .request, effect: Self.incompleteExplanation)
         return status?.warnings.first { $0.hasPrefix(MissingLinks.warningPrefix(from: owner, to: executor)) }
     }
 
     /// Returns an explanation for tasks of a declared type that no worker has served yet. Returns nil for any other
     /// type.
-    private func unservedDeclarationMessage(for type: String) async -> String? {
-        guard let since = await components.workerRequests.types.declarationTime(of: type) else { return nil }
+    private func messageIfDeclaredButNeverServed(taskType type: String) async -> String? {
+        guard let since = await components.workerRequests.types.declarationTime(ofType: type) else { return nil }
         return
             "No worker has served type \"\(type)\" since it was declared \(MessageText.formatDuration(node.timestamp - since)) ago. Start a worker for it."
     }
 }
 
 extension MessageText {
-    /// Formats the time until `time` as `in 8m`, or as `now` if the time has passed.
+    /// Formats the time until `time`, such as `in 8m`. Returns `now` if `time` is nil or has passed.
     static func timeUntil(_ time: Timestamp?, from now: Timestamp) -> String {
         guard let time, time > now else { return "now" }
         return "in \(formatDuration(time - now + .milliseconds(999)))"

@@ -7,7 +7,8 @@ import ApusWire
 final class TaskFilter {
     private let request: ListRequest
     private let text: TextSearch?
-    /// Whether the name of the last workflow matched `text`. Cached because the steps of a workflow are consecutive.
+    /// The most recently checked workflow, and whether its name matched the search text. Nil before the first check.
+    /// One cached entry suffices, because the steps of a workflow are scanned consecutively.
     private var lastWorkflow: (workflow: TaskID, isMatch: Bool)?
 
     init(_ request: ListRequest) {
@@ -15,8 +16,8 @@ final class TaskFilter {
         text = request.text.map(TextSearch.init)
     }
 
-    /// Returns whether the task passes all filters. Reads `queue.owner`, so it must not be called while that is being
-    /// mutated.
+    /// Returns whether the task passes all filters. This function reads `queue.owner`, so it must not be called during
+    /// a mutation of `queue.owner`.
     func matches(_ record: TaskRecord, at now: Timestamp, on queue: isolated OwnedQueue) -> Bool {
         guard request.matches(record, at: now) else { return false }
         if let wanted = request.waiting {
@@ -26,7 +27,7 @@ final class TaskFilter {
             else { return false }
         }
         if let wanted = request.listsMessages, isTopicMessage(record, on: queue) != wanted { return false }
-        guard let text, !text.matches(record, andPayload: request.readsPayloads) else { return true }
+        guard let text, !text.matches(record, includingPayload: request.readsPayloads) else { return true }
         guard let workflow = record.spec.workflow?.workflow else { return false }
         if lastWorkflow?.workflow != workflow {
             lastWorkflow = (workflow, text.matches(queue.owner.task(workflow)?.spec.labels[WorkflowDraft.nameLabel]))
@@ -34,8 +35,9 @@ final class TaskFilter {
         return lastWorkflow?.isMatch == true
     }
 
-    /// Returns whether a workflow represents a topic message. Such a workflow has no marker, but each of its tasks has
-    /// topic and subscription labels. A message without subscribers has no tasks.
+    /// Returns whether a workflow represents a message that was published to a topic. No flag records this, so the
+    /// function checks the workflow's plan and the topic and subscription labels of one step. A message without
+    /// subscribers has no steps.
     private func isTopicMessage(_ root: TaskRecord, on queue: isolated OwnedQueue) -> Bool {
         guard case .root(let plan)? = root.spec.workflow?.role, !plan.stopsOnFailure, plan.callbacks.isEmpty,
             let name = root.spec.labels[WorkflowDraft.nameLabel]

@@ -14,8 +14,9 @@ struct TaskFinder: Sendable {
 
     /// Looks up a task once in the ledgers and the registry, without fetching a large result.
     ///
-    /// - Parameter needsCurrentRun: the registry may hold the failure of an earlier run. If this is true, such a
-    ///   document is returned only when every node that could own a later run has responded.
+    /// - Parameter needsCurrentRun: whether to guard against a stale failure in the registry, which remains there after
+    ///   a manual retry. If true, an archived task that did not complete is returned only after every node that could
+    ///   own a newer run has responded.
     func findTask(_ id: TaskID, wait: Duration, needsCurrentRun: Bool = false) async -> TaskLookup {
         let view = node.view
         var queried: Set<NodeName> = []
@@ -42,7 +43,7 @@ struct TaskFinder: Sendable {
             if let found = await queryNode(ledger.primary.name, wait: wait) { return .found(found) }
         }
         // The owner has evicted the task, so no other node can have it.
-        if isEvicted { return await lookUpInRegistry(id, view, problems, isEvicted: true) }
+        if isEvicted { return await lookUpInRegistry(id, view: view, lookupProblems: problems, isEvicted: true) }
         // Include all owners in the view. An owner that gossip has declared dead must be reported as unreachable, not
         // skipped.
         let others = Set([node.name] + node.links.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
@@ -50,18 +51,20 @@ struct TaskFinder: Sendable {
             if let found = await queryNode(name, wait: .zero) { return .found(found) }
         }
         return await lookUpInRegistry(
-            id, view, problems, isEvicted: isEvicted, needsCurrentRun: needsCurrentRun && !isEvicted)
+            id, view: view, lookupProblems: problems, isEvicted: isEvicted,
+            needsCurrentRun: needsCurrentRun && !isEvicted)
     }
 
     /// Looks up a task in the registry after no reachable ledger had it.
     private func lookUpInRegistry(
-        _ id: TaskID, _ view: View?, _ problems: [NodeName: String], isEvicted: Bool, needsCurrentRun: Bool = false
+        _ id: TaskID, view: View?, lookupProblems problems: [NodeName: String], isEvicted: Bool,
+        needsCurrentRun: Bool = false
     ) async -> TaskLookup {
         var response = TaskLookup.unknown
-        switch await components.registry.readResult(id) {
+        switch await components.registry.readTaskDocument(id) {
         case .success(let document?):
             response = .archived(document)
-            guard needsCurrentRun, ArchivedTask(document)?.status != .completed else { return response }
+            guard needsCurrentRun, ArchivedTask(document: document)?.status != .completed else { return response }
         // The owner evicted the task and the registry has no document, so the result has expired.
         case .success(nil) where isEvicted: return .expired
         case .success(nil): break
@@ -71,7 +74,7 @@ struct TaskFinder: Sendable {
         }
         // Only a node with a current view and a permit may report that a task does not exist.
         if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
-        if await components.queue.mayBeRecovered(id) {
+        if await components.queue.isTaskInRecentlyLostLedger(id) {
             return .unavailable(
                 "a forced recovery just removed the owner of task \(id), and another node may still restore it; try again"
             )
@@ -90,9 +93,9 @@ struct TaskFinder: Sendable {
             ? response : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
     }
 
-    /// Finds a task and runs `query` against its owner.
+    /// Finds a task, runs `query` against the task's owner, and returns the query's value with the task and the owner.
     ///
-    /// Between the two steps, the task may move to another owner or be evicted to the registry. In that case, the
+    /// The task may move to another owner or be evicted to the registry before the query arrives. In that case, the
     /// lookup is repeated.
     ///
     /// - Parameter query: returns nil if the owner does not respond or no longer has the task.
@@ -113,8 +116,8 @@ struct TaskFinder: Sendable {
     }
 
     func inspectTask(_ id: TaskID, at owner: NodeName) async -> TaskInspection? {
-        node.valueOrLog(
+        node.valueOrLogError(
             await node.rpc.call(.inspect, id, at: owner, within: .seconds(2)), at: .request,
-            TaskExplainer.incompleteExplanation) ?? nil
+            effect: TaskExplainer.incompleteExplanation) ?? nil
     }
 }

@@ -8,8 +8,8 @@ extension TaskSnapshot {
     ///
     /// - Parameters:
     ///   - owner: the node whose ledger holds the task.
-    ///   - view: identifies the ledger's founder. An attempt that ran on the founder was not stolen, even if the ledger
-    ///     has since moved.
+    ///   - view: identifies the node for which the task's ledger was created. An attempt that ran on that node does not
+    ///     count as stolen, even if the ledger has since moved.
     ///   - now: the monotonic time that corresponds to `timestamp`, used to convert the due time to wall-clock time.
     init(_ record: TaskRecord, owner: NodeName, in view: View?, at now: Instant, timestamp: Timestamp) {
         let worker = record.worker

@@ -4,24 +4,25 @@ import ApusWire
 
 // RPCs for work stealing and execution, between the owners of tasks and the nodes that run them.
 extension Call {
-    /// Requests tasks for a node that has free slots.
+    /// Requests tasks from a busier node, on behalf of the sender's free slots.
     static var steal: Call<StealRequest, Void> {
         .init(.steal, from: .members, .stealRequest, .none, by: \.queue) { queue, request, thief in
-            queue.thieves.handleStealRequest(request, from: thief, on: queue)
+            queue.thieves.enqueueStealRequest(request, from: thief, on: queue)
         }
     }
 
     /// Announces the task types and queues that the sender runs.
     static var capabilities: Call<NodeCapabilities, Void> {
         .init(.serves, from: .anyNode, .capabilities, .none, by: \.queue) { queue, capabilities, executor in
-            queue.node.capabilities.setTaskTypes(Set(capabilities.types), in: capabilities.queues, of: executor)
+            queue.node.capabilities.recordCapabilities(
+                taskTypes: Set(capabilities.types), queues: capabilities.queues, of: executor)
             queue.scheduleTurn()
         }
     }
 
     static var grant: Call<Grant, Void> {
         .init(.grant, from: .members, .grant, .none, by: \.slots) { slots, grant, victim in
-            slots.handleGrant(grant, from: victim)
+            slots.acceptStolenTasks(grant, from: victim)
         }
     }
 
@@ -41,14 +42,14 @@ extension Call {
     /// Notifies an executor that these outcomes are committed, so it may discard them.
     static var outcomesCommitted: Call<[AttemptID], Void> {
         .init(.settled, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
-            slots.handleOutcomesSettled(attempts)
+            slots.stopReportingOutcomes(of: attempts)
         }
     }
 
     /// Notifies an executor that these outcomes have arrived but are not committed yet, so it must keep them.
     static var outcomesReceived: Call<[AttemptID], Void> {
         .init(.noted, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
-            slots.handleCommitPending(attempts)
+            slots.extendReportingDeadlines(of: attempts)
         }
     }
 
@@ -65,7 +66,7 @@ extension Call {
         }
     }
 
-    /// Requests credits from a queue's home, to start tasks under the queue's rate or concurrency limit.
+    /// Requests permission to start tasks (credits) from the node that enforces a queue's rate or concurrency limit.
     static var requestCredits: Call<CreditRequest, CreditGrant> {
         .init(.claim, from: .members, .creditClaim, .creditLoan, deferredBy: \.queue) { queue, claim, owner, reply in
             queue.handleCreditRequest(claim, from: owner, reply)
@@ -81,7 +82,8 @@ struct Grant: Hashable, Sendable {
     var assignments: [Assignment]
 }
 
-/// The reply to `confirmGrants`: which of the queried attempts the executor has.
+/// The reply to `confirmGrants`, which splits the queried attempts into those that the executing node holds and those
+/// that it does not.
 struct HeldAttempts: Hashable, Sendable {
     var held: [AttemptID]
     var missing: [AttemptID]
@@ -89,7 +91,7 @@ struct HeldAttempts: Hashable, Sendable {
 
 extension Codec {
     static var grant: Codec<Grant> {
-        let assignments = Codec.array(of: .assignment, upTo: Limits.stolenAssignments, "assignments")
+        let assignments = Codec.array(of: .assignment, upTo: Limits.stolenAssignments, fieldName: "assignments")
         return .init(
             { writer, grant in
                 writer.writeLoadDigest(grant.load)
@@ -111,10 +113,10 @@ extension Codec {
         .init({ $0.writeString($1) }, { try $0.readString(upTo: Limits.nameBytes, "task type") })
     }
     static var attempts: Codec<[AttemptID]> {
-        .array(of: .attemptID, upTo: Limits.attemptsPerMessage, "attempts")
+        .array(of: .attemptID, upTo: Limits.attemptsPerMessage, fieldName: "attempts")
     }
     static var attemptReports: Codec<[AttemptReport]> {
-        .array(of: .attemptReport, upTo: Limits.attemptsPerMessage, "reports")
+        .array(of: .attemptReport, upTo: Limits.attemptsPerMessage, fieldName: "reports")
     }
     static var attemptID: Codec<AttemptID> { .init({ $0.writeAttemptID($1) }, { try $0.readAttemptID() }) }
     static var attemptReport: Codec<AttemptReport> {
@@ -131,6 +133,6 @@ extension Codec {
 extension Limits {
     /// The maximum number of attempts in one message between nodes.
     static let attemptsPerMessage = 65_536
-    /// The maximum number of tasks in one grant.
+    /// The maximum number of tasks in the response to one steal request.
     static let stolenAssignments = 4096
 }

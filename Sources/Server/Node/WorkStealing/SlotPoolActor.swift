@@ -5,8 +5,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWorkStealing
 
-/// The execution slots of this node. Runs handlers, steals work from busier nodes, and reports each outcome until its
-/// owner confirms the commit.
+/// The execution slots of this node. The pool runs handlers, steals work from busier nodes, and resends each outcome
+/// until the task's owner confirms that the outcome is committed.
 actor SlotPool {
     nonisolated let node: NodeContext
     nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
@@ -17,8 +17,8 @@ actor SlotPool {
     private(set) var view: View?
     /// The number of the view in which this node last released all unstarted leases.
     private var lastReleaseView: UInt64 = 0
-    /// The queues whose tasks must not start.
-    private var pausedQueues: Set<String> = []  // Bound: one entry per configured queue.
+    /// The names of the paused queues, whose tasks must not start.
+    private var pausedQueues: Set<String> = []  // Bound: at most one entry per configured queue.
     private var isDraining = false
     private var isStopped = false
     private var maintenanceTimer: (any ScheduledAction)?
@@ -33,18 +33,18 @@ actor SlotPool {
 
         var startedAt: Instant { attemptStart.time ?? dispatchedAt }
     }
-    private var runs: [AttemptID: Run] = [:]  // Bound: one entry per slot, plus hung handlers.
+    private var runs: [AttemptID: Run] = [:]  // Bound: at most one entry per slot, plus one per hung handler.
     /// The time at which each outcome was first sent to a reachable owner.
-    private var firstReported: [AttemptID: Instant] = [:]  // Bound: one entry per unsettled outcome.
-    /// The time at which all unsettled outcomes are reported again.
+    private var firstReported: [AttemptID: Instant] = [:]  // Bound: at most one entry per unconfirmed outcome.
+    /// The next time at which all outcomes whose commit is unconfirmed are resent to their owners.
     private var nextResend = Instant.zero
-    /// Stolen attempts that started in this turn.
+    /// The stolen attempts that have started on this node and have not yet been reported to their owners.
     private var newlyStarted: [AttemptID] = []
     /// Progress that has not been sent to the owners yet.
-    var progress: [AttemptID: TaskProgress] = [:]  // Bound: one entry per running attempt.
+    var progress: [AttemptID: TaskProgress] = [:]  // Bound: at most one entry per running attempt.
     private(set) var stolenCount: UInt64 = 0
     /// The number of stolen tasks started here, by owner. Former members are removed.
-    private(set) var tasksRunByOwner: [NodeName: UInt64] = [:]  // Bound: one entry per member.
+    private(set) var tasksRunByOwner: [NodeName: UInt64] = [:]  // Bound: at most one entry per member.
     private var durations = MeanDurations()
 
     init(_ node: NodeContext, handlers: [any TaskHandler], seed: UInt64) {
@@ -61,7 +61,7 @@ actor SlotPool {
     nonisolated var taskTypes: [String] { handlers.keys.sorted() }
     /// The task types that can run in a subprocess.
     nonisolated let isolableTypes: Set<String>
-    nonisolated func serves(_ type: String) -> Bool { handlers[type] != nil }
+    nonisolated func hasHandler(forTaskType type: String) -> Bool { handlers[type] != nil }
     nonisolated func runsInline(_ spec: TaskSpec) -> Bool { handlers[spec.type]?.runsInline(spec) ?? false }
     var freeSlots: Int { isDraining ? 0 : holder.freeSlots }
     var running: [LeaseHolder.RunningAttempt] { holder.running.compactMap { $0 } }
@@ -84,8 +84,8 @@ actor SlotPool {
 
     private func runMaintenance() {
         guard !isStopped else { return }
-        sendProgress()
-        reportAndSteal()
+        sendProgressToOwners()
+        reportAttemptsAndStealWork()
         maintenanceTimer = node.scheduler.schedule(after: Limits.reportInterval / 2) { [self] in
             onLoop { $0.runMaintenance() }
         }
@@ -102,20 +102,20 @@ actor SlotPool {
         var effects: [LeaseEffect] = []
         holder.releaseHeldAssignments(into: &effects)
         perform(effects)
-        reportAndSteal()
+        reportAttemptsAndStealWork()
     }
 
-    /// Resumes or stops starting tasks. Without a permit, unstarted leases are released so that the tasks can run
-    /// elsewhere.
+    /// Resumes starting tasks when this node's permit becomes valid, and stops when the permit expires. On expiry,
+    /// unstarted leases are released so that their tasks can run elsewhere.
     func handlePermitChange(isValid: Bool) {
         var effects: [LeaseEffect] = []
         holder.setFenced(!isValid, timestamp: node.timestamp, into: &effects)
         perform(effects)
-        if isValid { reportAndSteal() } else { releaseUnstartedLeases() }
+        if isValid { reportAttemptsAndStealWork() } else { releaseUnstartedLeases() }
     }
 
     func install(_ view: View) {
-        releaseStaleLeases(after: self.view, view)
+        releaseStaleLeases(previousView: self.view, newView: view)
         self.view = view
         let members = Set(view.members.map(\.id.name))
         tasksRunByOwner = tasksRunByOwner.filter { members.contains($0.key) }
@@ -127,38 +127,40 @@ actor SlotPool {
         }
         // Owners may have changed, so reports sent to the old owners may be lost.
         nextResend = node.now
-        reportAndSteal()
+        reportAttemptsAndStealWork()
     }
 
     /// Releases the unstarted leases that a view change may have invalidated.
     ///
-    /// A node that missed a view may have been removed and listed again, in which case its leases were reassigned,
-    /// including grants that are still in transit. Also, if this node lost a ledger, the new primary may not know of
-    /// the local leases from that ledger, and may start those tasks itself.
-    private func releaseStaleLeases(after previous: View?, _ next: View) {
+    /// If this node skipped a view, all unstarted leases are released. The skipped view may have removed this node, in
+    /// which case the owners have reassigned its leases, including grants that are still in transit.
+    ///
+    /// If this node is no longer the primary of a ledger, its local leases from that ledger are released. The new
+    /// primary may not know of them, and may start those tasks itself.
+    private func releaseStaleLeases(previousView: View?, newView: View) {
         var effects: [LeaseEffect] = []
-        if next.number > (previous?.number ?? 0) &+ 1 {
-            lastReleaseView = next.number
+        if newView.number > (previousView?.number ?? 0) &+ 1 {
+            lastReleaseView = newView.number
             holder.releaseHeldAssignments(into: &effects)
-        } else if let previous {
+        } else if let previousView {
             let me = StoreHolder(name: node.name, store: node.profile.store)
             holder.releaseHeldAssignments(into: &effects) { assignment in
-                guard let ledger = previous.ledger(assignment.ledger), ledger.primary == me else { return false }
-                return ledger.term == assignment.token.term && next.ledger(ledger.id)?.primary != me
+                guard let ledger = previousView.ledger(assignment.ledger), ledger.primary == me else { return false }
+                return ledger.term == assignment.token.term && newView.ledger(ledger.id)?.primary != me
             }
         }
         perform(effects)
     }
 
-    func handlePeersChange() {
+    func refreshStealVictims() {
         let linked = node.links.peers.values.filter { node.links.isLinked($0) }.sorted()
         thief.setVictims(linked)
-        reportAndSteal()
+        reportAttemptsAndStealWork()
     }
 
     func recordLoad(_ load: LoadDigest, of id: NodeID) {
         thief.updateLoad(load, of: id)
-        if load.ready > 0 { reportAndSteal() }
+        if load.ready > 0 { reportAttemptsAndStealWork() }
     }
 
     // MARK: Assignments
@@ -166,13 +168,13 @@ actor SlotPool {
     /// Accepts assignments from this node's own ledgers.
     func acceptAssignments(_ assignments: [Assignment]) {
         var effects: [LeaseEffect] = []
-        acceptAssignments(assignments, &effects)
+        acceptAssignments(assignments, into: &effects)
         perform(effects)
     }
 
-    /// Accepts assignments, but declines those of paused queues. Their owner had not seen the pause yet, or was waiting
-    /// for a commit.
-    private func acceptAssignments(_ assignments: [Assignment], _ effects: inout [LeaseEffect]) {
+    /// Accepts assignments, but declines those whose queue is paused. Such an assignment arrives if its owner granted
+    /// it before seeing the pause, or was waiting for a commit.
+    private func acceptAssignments(_ assignments: [Assignment], into effects: inout [LeaseEffect]) {
         guard !pausedQueues.isEmpty else {
             return holder.receive(assignments, timestamp: node.timestamp, into: &effects)
         }
@@ -183,21 +185,21 @@ actor SlotPool {
 
     /// Accepts tasks stolen from another owner. If this node is draining, has no permit, or has released all leases
     /// since the grant's view, it declines the tasks immediately so that none is lost.
-    func handleGrant(_ grant: Grant, from victim: NodeID) {
+    func acceptStolenTasks(_ grant: Grant, from victim: NodeID) {
         stolenCount += UInt64(grant.assignments.count)
-        thief.recordGrant(grant.assignments.count, from: victim, load: grant.load)
+        thief.recordGrant(taskCount: grant.assignments.count, from: victim, load: grant.load)
         var effects: [LeaseEffect] = []
         if isDraining || holder.isFenced || grant.view < lastReleaseView {
             holder.decline(grant.assignments, into: &effects)
         } else {
-            acceptAssignments(grant.assignments, &effects)
+            acceptAssignments(grant.assignments, into: &effects)
         }
         perform(effects)
-        reportAndSteal()
+        reportAttemptsAndStealWork()
     }
 
     func heldAttempts(among attempts: [AttemptID]) -> HeldAttempts {
-        let (held, missing) = holder.verifyHeldAttempts(attempts)
+        let (held, missing) = holder.confirmHeldAndRejectMissing(attempts)
         return HeldAttempts(held: held, missing: missing)
     }
 
@@ -216,7 +218,7 @@ actor SlotPool {
         }
         if mayCrashProcess, node.platform.suspects != nil {
             // Report the starts first, because an owner blames a crash only on attempts that it knows to have started.
-            reportStarts()
+            reportStartedAttempts()
             node.transport.flush()
         }
         for effect in effects {
@@ -234,15 +236,15 @@ actor SlotPool {
         let attempt = assignment.attempt
         guard let handler = handlers[assignment.spec.type] else {
             // The owner did not know that this node lacks the handler, so release the task. Defer the release, because
-            // the lease holder is still assigning slots.
+            // `LeaseHolder` is still assigning slots.
             return node.scheduler.execute { [self] in onLoop { $0.releaseAttempt(attempt) } }
         }
         var prepared = TaskAttempt(
             id: assignment.id, spec: assignment.spec, token: assignment.token,
             deadline: Timestamp(milliseconds: node.timestamp.milliseconds + Int64(assignment.spec.timeout)),
-            workDirectory: node.configuration.workDirectory, node: node.name, parents: parents(of: assignment),
+            workDirectory: node.configuration.workDirectory, node: node.name, parents: parentTasks(of: assignment),
             workflow: ChildTaskSubmitter(node: node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
-            reporter: makeReporter(for: attempt),
+            reporter: makeProgressReporter(for: attempt),
             fetchResult: { [node] id in await NodeTaskService(node: node).result(of: id) })
         prepared.awaited = assignment.awaited
         prepared.cluster = HandlerAccess(node: node)
@@ -254,25 +256,28 @@ actor SlotPool {
         let executor = handler.runsInline(assignment.spec) ? scheduler.taskExecutor : node.handlerExecutor
         let task = Task.detached(executorPreference: executor) { [self] in
             // The event loop checked the permit, but this thread may have been delayed since.
-            let mayStart = gate.isOpen(for: pass, at: scheduler.boottime) && attemptStart.markStarted(at: scheduler.now)
+            let mayStart =
+                gate.isOpen(for: pass, at: scheduler.boottime) && attemptStart.tryMarkStarted(at: scheduler.now)
             let outcome =
-                mayStart ? await runHandler(handler, input, attempt, isSuspect: assignment.isSuspect) : .released
-            scheduler.execute { self.onLoop { $0.handleAttemptEnd(attempt, outcome) } }
+                mayStart
+                ? await runHandler(handler, input: input, attemptID: attempt, isCrashSuspect: assignment.isSuspect)
+                : .released
+            scheduler.execute { self.onLoop { $0.finishAttempt(attempt, outcome: outcome) } }
         }
         let timer = scheduleTimeoutCheck(
-            of: attempt, assignment.spec, after: .milliseconds(Int64(assignment.spec.timeout)))
+            of: attempt, spec: assignment.spec, after: .milliseconds(Int64(assignment.spec.timeout)))
         runs[attempt] = Run(
             task: task, timer: timer, dispatchedAt: node.now, attemptStart: attemptStart, taskType: assignment.spec.type
         )
     }
 
-    private func scheduleTimeoutCheck(of attempt: AttemptID, _ spec: TaskSpec, after delay: Duration)
+    private func scheduleTimeoutCheck(of attempt: AttemptID, spec: TaskSpec, after delay: Duration)
         -> any ScheduledAction
     {
-        node.scheduler.schedule(after: delay) { [self] in onLoop { $0.checkTimeout(of: attempt, spec) } }
+        node.scheduler.schedule(after: delay) { [self] in onLoop { $0.enforceTimeout(of: attempt, spec: spec) } }
     }
 
-    private func parents(of assignment: Assignment) -> [ParentTask] {
+    private func parentTasks(of assignment: Assignment) -> [ParentTask] {
         zip(assignment.spec.dependencies.parents, assignment.parents).map { id, outcome in
             ParentTask(
                 id: id, status: outcome?.end.name, result: outcome?.result, resultBytes: Int(outcome?.resultBytes ?? 0),
@@ -287,30 +292,30 @@ actor SlotPool {
                 isRetryable: true))
     }
 
-    /// Checks an attempt's timeout. An attempt whose handler was never called is released, because another node may
-    /// have a free thread.
-    private func checkTimeout(of attempt: AttemptID, _ spec: TaskSpec) {
+    /// Cancels an attempt's handler if its timeout has elapsed, and otherwise schedules another check. If the handler
+    /// has not even started for lack of a thread, the task is released so that another node can run it.
+    private func enforceTimeout(of attempt: AttemptID, spec: TaskSpec) {
         guard let run = runs[attempt] else { return }
-        if run.attemptStart.markReleased() {
+        if run.attemptStart.tryMarkReleased() {
             node.logger.warning(
                 "no thread was available for a handler, because other handlers are blocking all threads",
                 metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
             // The slot stays occupied until a thread picks up the attempt and sees the release.
             var effects: [LeaseEffect] = []
-            holder.abandonAttempt(attempt, .released, into: &effects)
+            holder.abandonAttempt(attempt, reporting: .released, into: &effects)
             return perform(effects)
         }
         let remaining = .milliseconds(Int64(spec.timeout)) - (node.now - run.startedAt)
-        guard remaining > .zero else { return handleTimeout(attempt, spec) }
+        guard remaining > .zero else { return cancelTimedOutAttempt(attempt, spec: spec) }
         runs[attempt] = Run(
-            task: run.task, timer: scheduleTimeoutCheck(of: attempt, spec, after: remaining),
+            task: run.task, timer: scheduleTimeoutCheck(of: attempt, spec: spec, after: remaining),
             dispatchedAt: run.dispatchedAt, attemptStart: run.attemptStart,
             taskType: run.taskType)
     }
 
     /// Cancels a handler that timed out. If the handler does not return within the grace period, the timeout is
     /// reported anyway.
-    private func handleTimeout(_ attempt: AttemptID, _ spec: TaskSpec) {
+    private func cancelTimedOutAttempt(_ attempt: AttemptID, spec: TaskSpec) {
         guard let run = runs[attempt] else { return }
         runs[attempt]?.isTimedOut = true
         run.task.cancel()
@@ -322,7 +327,7 @@ actor SlotPool {
                     "a handler is still running after it was told to stop",
                     metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
                 var effects: [LeaseEffect] = []
-                pool.holder.abandonAttempt(attempt, outcome, into: &effects)
+                pool.holder.abandonAttempt(attempt, reporting: outcome, into: &effects)
                 pool.perform(effects)
             }
         }
@@ -332,7 +337,7 @@ actor SlotPool {
             isTimedOut: true)
     }
 
-    private func handleAttemptEnd(_ attempt: AttemptID, _ outcome: AttemptOutcome) {
+    private func finishAttempt(_ attempt: AttemptID, outcome: AttemptOutcome) {
         guard !isStopped else { return }
         var outcome = outcome
         if let run = runs.removeValue(forKey: attempt) {
@@ -341,7 +346,7 @@ actor SlotPool {
             if case .released = outcome { return releaseAttempt(attempt) }
             let elapsed = node.now - run.startedAt
             thief.recordTaskDuration(elapsed)
-            durations.record(elapsed, of: run.taskType)
+            durations.record(elapsed, forTaskType: run.taskType)
             if run.isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
                 // A success after the timeout still counts, because no other attempt has started yet.
                 if case .completed = outcome {} else { outcome = timeoutOutcome(for: spec) }
@@ -358,7 +363,7 @@ actor SlotPool {
                 ))
         }
         var effects: [LeaseEffect] = []
-        holder.handleAttemptEnd(attempt, outcome, timestamp: node.timestamp, into: &effects)
+        holder.finishAttempt(attempt, outcome: outcome, timestamp: node.timestamp, into: &effects)
         perform(effects)
         node.components.queue.onLoop { $0.scheduleTurn() }
     }
@@ -366,42 +371,43 @@ actor SlotPool {
     /// Releases an attempt whose handler was never called, for example because the permit expired just before the call.
     private func releaseAttempt(_ attempt: AttemptID) {
         var effects: [LeaseEffect] = []
-        holder.handleAttemptEnd(attempt, .released, timestamp: node.timestamp, into: &effects)
+        holder.finishAttempt(attempt, outcome: .released, timestamp: node.timestamp, into: &effects)
         perform(effects)
         node.components.queue.onLoop { $0.scheduleTurn() }
     }
 
     // MARK: Reports
 
-    func handleOutcomesSettled(_ attempts: [AttemptID]) {
+    func stopReportingOutcomes(of attempts: [AttemptID]) {
         holder.removeSettledReports(attempts)
         for attempt in attempts { firstReported[attempt] = nil }
     }
 
-    /// Extends the reporting deadline of outcomes that their owner has received but cannot commit, because its disk is
-    /// full or it has no quorum.
-    func handleCommitPending(_ attempts: [AttemptID]) {
+    /// Restarts the reporting timeout of outcomes that the owner has received but cannot commit yet, because the
+    /// owner's disk is full or it has no quorum.
+    func extendReportingDeadlines(of attempts: [AttemptID]) {
         for attempt in attempts where firstReported[attempt] != nil { firstReported[attempt] = node.now }
     }
 
     func owner(of ledger: LedgerID) -> NodeName? { view?.ledger(ledger)?.primary.name }
     private func isOwnLedger(_ ledger: LedgerID) -> Bool { owner(of: ledger) == node.name }
 
-    /// Reports this turn's starts and outcomes to their owners, and sends steal requests.
-    func reportAndSteal() {
+    /// Reports newly started and finished attempts to their owners, and sends steal requests if this node needs work.
+    func reportAttemptsAndStealWork() {
         guard !isStopped else { return }
-        notifyOwners()
+        reportStartsAndOutcomes()
         stealWork()
     }
 
-    func notifyOwners() {
+    func reportStartsAndOutcomes() {
         guard !isStopped else { return }
-        // Starts come first, so that an attempt that started and ended in the same turn still has a start.
-        reportStarts()
+        // Report starts first, so that the owner records the start of an attempt that has already ended.
+        reportStartedAttempts()
         reportOutcomes()
     }
 
-    /// Reports new outcomes, and resends all unsettled outcomes every `Limits.reportInterval`.
+    /// Sends new outcomes to their owners. Every `Limits.reportInterval`, also resends all outcomes whose commit is
+    /// unconfirmed.
     private func reportOutcomes() {
         guard let view else { return }
         let now = node.now
@@ -428,13 +434,13 @@ actor SlotPool {
             due[ledger.primary.name, default: []].append(report)
         }
         for (name, batch) in due.sorted(by: { $0.key < $1.key }) {
-            let isSent = send(batch, to: name)
+            let isSent = trySendReports(batch, toOwner: name)
             // The reporting timeout restarts once the owner is reachable again.
             for report in batch { firstReported[report.attempt] = isSent ? firstReported[report.attempt] ?? now : nil }
         }
         if !undeliverable.isEmpty {
             logUndeliverableOutcomes(undeliverable)
-            handleOutcomesSettled(undeliverable)
+            stopReportingOutcomes(of: undeliverable)
         }
     }
 
@@ -451,13 +457,14 @@ actor SlotPool {
         }
     }
 
-    /// Sends reports to an owner, and returns false if they certainly will not arrive.
-    private func send(_ reports: [AttemptReport], to name: NodeName) -> Bool {
+    /// Sends attempt reports to the tasks' owner. Returns false if they could not be sent; true does not guarantee
+    /// delivery.
+    private func trySendReports(_ reports: [AttemptReport], toOwner name: NodeName) -> Bool {
         guard let owner = node.nodeID(named: name) else { return false }
-        return node.rpc.notify(.reportOutcomes, reports, to: owner, within: .reports, \.cost)
+        return node.rpc.notifyInBatches(.reportOutcomes, reports, to: owner, batchLimit: .reports, byteCount: \.cost)
     }
 
-    private func reportStarts() {
+    private func reportStartedAttempts() {
         guard !newlyStarted.isEmpty, let view else { return }
         var byOwner: [NodeName: [AttemptID]] = [:]
         for attempt in newlyStarted {
@@ -475,8 +482,8 @@ actor SlotPool {
     private var slotsFreeingSoon: Int {
         let now = node.now
         return runs.values.count { run in
-            durations.hasSamples(forType: run.taskType)
-                && now - run.startedAt <= durations.meanDuration(ofType: run.taskType) * 2
+            durations.hasSamples(forTaskType: run.taskType)
+                && now - run.startedAt <= durations.meanDuration(ofTaskType: run.taskType) * 2
         }
     }
 
@@ -486,7 +493,8 @@ actor SlotPool {
         }
         let own = Thief.LocalLoad(
             slots: holder.slots, freeSlots: holder.freeSlots, soonFreeSlots: slotsFreeingSoon, held: holder.heldCount,
-            heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.meanDuration(ofType: $1) }, ready: queue.ready,
+            heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.meanDuration(ofTaskType: $1) },
+            ready: queue.ready,
             headPriority: queue.head, isPaused: queue.isPaused || isDraining)
         for request in thief.makeStealRequests(for: own, at: node.now) {
             guard let minimum = Priority(Int(request.minimumPriority)) else { continue }
@@ -501,9 +509,10 @@ extension Bound {
 }
 
 extension Limits {
-    /// The interval at which unsettled outcomes are reported again.
+    /// How often a node resends the attempt outcomes whose commit the owner has not confirmed.
     static let reportInterval = Duration.seconds(1)
-    /// How long an outcome is reported to a reachable owner that does not confirm it.
+    /// How long a node keeps resending an outcome to a reachable owner that does not confirm it. The outcome is then
+    /// discarded.
     static let outcomeReportTimeout = Duration.seconds(120)
     /// The maximum number of task IDs in one log line.
     fileprivate static let loggedTaskIDs = 20

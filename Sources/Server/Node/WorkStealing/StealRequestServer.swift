@@ -5,7 +5,7 @@ import ApusViews
 import ApusWire
 import ApusWorkStealing
 
-/// The victim's side of work stealing: parks the requests of thieves, and grants them the ready tasks of `OwnedQueue`.
+/// Serves steal requests from other nodes (thieves). Requests wait here until `OwnedQueue` has ready tasks to grant.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class StealRequestServer: @unchecked Sendable {
@@ -19,25 +19,25 @@ final class StealRequestServer: @unchecked Sendable {
         self.ownTypes = ownTypes
     }
 
-    /// The total number of tasks that the parked thieves would take.
+    /// The total number of tasks that the waiting steal requests would take.
     var wanted: Int { parked.wanted }
 
-    func removeRequest(of thief: NodeID) { parked.remove(thief) }
+    func removeRequest(of thief: NodeID) { parked.removeRequest(from: thief) }
 
-    func handleStealRequest(_ request: StealRequest, from thief: NodeID, on queue: isolated OwnedQueue) {
+    func enqueueStealRequest(_ request: StealRequest, from thief: NodeID, on queue: isolated OwnedQueue) {
         parked.enqueueRequest(
-            from: thief, wanted: request.wanted, minimumPriority: request.minimumPriority.rawValue, at: node.now)
+            from: thief, taskCount: request.wanted, minimumPriority: request.minimumPriority.rawValue, at: node.now)
         queue.scheduleTurn()
     }
 
-    /// Leases ready tasks to the parked thieves.
-    func serveThieves(on queue: isolated OwnedQueue) {
+    /// Leases ready tasks to the nodes whose steal requests are waiting.
+    func grantTasksToWaitingThieves(on queue: isolated OwnedQueue) {
         var unserved: [StealRequestQueue.Request] = []
-        while let (request, limit) = parked.nextRequest(ready: queue.owner.readyCount, at: node.now) {
-            // Only a member's leases are revoked when it dies. A joining thief sends its request only once, so the
-            // request stays parked.
+        while let (request, limit) = parked.nextRequest(readyTaskCount: queue.owner.readyCount, at: node.now) {
+            // Grant nothing to a node that is not a member yet, because its leases would not be revoked if it died.
+            // Keep its request, because the node sends it only once.
             guard let member = queue.view?.member(request.thief) else {
-                parked.remove(request.thief)
+                parked.removeRequest(from: request.thief)
                 unserved.append(request)
                 continue
             }
@@ -45,13 +45,15 @@ final class StealRequestServer: @unchecked Sendable {
             // types as this node.
             let types = node.capabilities.taskTypes(of: request.thief) ?? ownTypes
             let count = queue.owner.grantTasks(
-                to: request.thief, slots: Int(member.profile.slots), limit: limit,
-                minimumPriority: Priority(Int(request.minimumPriority)) ?? .low, bytes: Limits.grantBytes, at: node.now,
-                timestamp: node.timestamp, queues: node.capabilities.queues(of: request.thief), serves: types.contains)
-            parked.recordGrant(count, remaining: queue.owner.readyCount)
+                to: request.thief, thiefSlotCount: Int(member.profile.slots), maxTasks: limit,
+                minimumPriority: Priority(Int(request.minimumPriority)) ?? .low, maxBytes: Limits.grantBytes,
+                at: node.now,
+                timestamp: node.timestamp, queues: node.capabilities.queues(of: request.thief),
+                canRunType: types.contains)
+            parked.recordGrant(taskCount: count, remainingReadyTasks: queue.owner.readyCount)
             if count == 0 {
-                // No ready task suits this thief, so its request stays parked.
-                parked.remove(request.thief)
+                // This thief can run none of the ready tasks, so its request keeps waiting.
+                parked.removeRequest(from: request.thief)
                 unserved.append(request)
             }
         }
@@ -59,24 +61,25 @@ final class StealRequestServer: @unchecked Sendable {
     }
 
     func sendGrant(_ assignments: [Assignment], to thief: NodeID, on queue: isolated OwnedQueue) {
-        let grant = Grant(load: queue.loadDigest(), view: queue.view?.number ?? 0, assignments: assignments)
+        let grant = Grant(load: queue.currentLoadDigest(), view: queue.view?.number ?? 0, assignments: assignments)
         node.rpc.call(.grant, grant, at: thief, within: .seconds(1)) { result in
             guard case .failure = result else { return }
-            queue.onLoop { $0.owner.handleGrantFailure(assignments.map(\.attempt)) }
+            queue.onLoop { $0.owner.markLeasesUnverified(of: assignments.map(\.attempt)) }
         }
     }
 
-    /// Requests from `holder` which of these attempts it runs, because their grant may not have arrived.
+    /// Checks which of these attempts the node `holder` has received, because the message that granted them may have
+    /// been lost.
     func verifyLeases(_ attempts: [AttemptID], of holder: NodeID, on queue: isolated OwnedQueue) {
         node.rpc.call(.confirmGrants, attempts, at: holder, within: .seconds(1)) { [self] result in
             guard
-                let response = node.valueOrLog(
-                    result, at: .request, "this node will ask \(holder.name) again which tasks it is running")
+                let response = node.valueOrLogError(
+                    result, at: .request, effect: "this node will ask \(holder.name) again which tasks it is running")
             else {
                 return
             }
             queue.onLoop { queue in
-                queue.owner.handleLeaseVerification(
+                queue.owner.applyLeaseVerification(
                     confirmed: response.held.filter(attempts.contains),
                     notHeld: response.missing.filter(attempts.contains),
                     at: queue.node.now, timestamp: queue.node.timestamp)

@@ -12,11 +12,12 @@ extension Call {
         }
     }
 
-    /// Reports the outcomes of workers' attempts. A verdict is nil if the owner cannot decide it yet.
+    /// Reports the outcomes of workers' attempts to their owner. The reply has one verdict per report, which is nil if
+    /// the owner cannot decide that report yet.
     static var workerOutcomes: Call<[WorkerReport], [WorkerVerdict?]> {
         .init(.finish, from: .members, .workerReports, .workerVerdicts, deferredBy: \.queue) {
             queue, reports, _, reply in
-            queue.workers.handleWorkerReports(reports, on: queue, reply)
+            queue.workers.recordWorkerOutcomes(reports, on: queue, reply: reply)
         }
     }
 
@@ -24,14 +25,14 @@ extension Call {
     static var reportProgress: Call<ProgressRequest, AttemptUpdate.Response> {
         .init(.note, from: .members, .progressRequest, .progressResponse, deferredBy: \.queue) {
             queue, update, _, reply in
-            queue.workers.handleAttemptUpdate(update, on: queue, reply)
+            queue.workers.recordAttemptProgress(update, on: queue, reply: reply)
         }
     }
 
     /// Announces that workers are waiting for tasks at the sending node.
     static var workerDemand: Call<WorkerInterest, Void> {
         .init(.expect, from: .members, .workerInterest, .none, by: \.queue) { queue, interest, poller in
-            queue.workers.handleWorkerInterest(interest, from: poller, on: queue)
+            queue.workers.registerWaitingWorkers(interest, from: poller, on: queue)
         }
     }
 
@@ -68,11 +69,12 @@ struct WorkerVerdict: Hashable, Sendable {
     var isRecorded: Bool
     /// The task's status. Nil if the task is no longer retained.
     var status: TaskStatus?
-    /// When the next attempt is due.
+    /// When the task's next attempt is due. Nil if no attempt is scheduled.
     var due: Instant?
 }
 
-/// An owner's notification that waiting workers should contact it again.
+/// A notification from a task owner that workers waiting at the receiving node should send the owner a new lease
+/// request.
 struct WorkerWakeup: Hashable, Sendable {
     /// The workers to wake because one of their leases has changed.
     var workers: [NodeName]
@@ -90,13 +92,14 @@ extension Codec {
     }
 
     private static var workerLeases: Codec<[WorkerLease]> {
-        .array(of: .workerLease, upTo: Limits.leasesPerWorker, "leases")
+        .array(of: .workerLease, upTo: Limits.leasesPerWorker, fieldName: "leases")
     }
 
-    static var workerTypes: Codec<[String]> { .array(of: .typeName, upTo: Limits.workerTypes, "task types") }
+    static var workerTypes: Codec<[String]> { .array(of: .typeName, upTo: Limits.workerTypes, fieldName: "task types") }
 
     static var servedTypes: Codec<[WorkerTypes.Entry]> {
-        let entries = Codec<[WorkerTypes.Entry]>.array(of: .servedType, upTo: 2 * Limits.workerTypes, "task types")
+        let entries = Codec<[WorkerTypes.Entry]>.array(
+            of: .servedType, upTo: 2 * Limits.workerTypes, fieldName: "task types")
         return .init(
             { writer, types in
                 entries.write(&writer, types)
@@ -130,7 +133,7 @@ extension Codec {
     }
 
     static var workerLeaseRequest: Codec<WorkerLeaseRequest> {
-        let queues = Codec<[String]>.array(of: .typeName, upTo: Limits.queuesPerWorker, "queues")
+        let queues = Codec<[String]>.array(of: .typeName, upTo: Limits.queuesPerWorker, fieldName: "queues")
         return .init(
             { writer, request in
                 writer.writeNodeName(request.worker)
@@ -150,14 +153,16 @@ extension Codec {
                     taskTypes: try Codec<[String]>.workerTypes.read(&$0), queues: try queues.read(&$0),
                     held: try Codec<[WorkerLease]>.workerLeases.read(&$0), listsAllLeases: try $0.readBool(),
                     isDisconnected: try $0.readBool())
-                try $0.readLeaseRequestFields(of: &request)
+                try $0.readLeaseRequestFields(into: &request)
                 return request
             })
     }
 
     static var workerGrant: Codec<WorkerGrant> {
-        let assignments = Codec<[Assignment]>.array(of: .assignment, upTo: Limits.leasesPerWorker, "assignments")
-        let stopped = Codec<[StoppedLease]>.array(of: .stoppedLease, upTo: Limits.leasesPerWorker, "stopped leases")
+        let assignments = Codec<[Assignment]>.array(
+            of: .assignment, upTo: Limits.leasesPerWorker, fieldName: "assignments")
+        let stopped = Codec<[StoppedLease]>.array(
+            of: .stoppedLease, upTo: Limits.leasesPerWorker, fieldName: "stopped leases")
         return .init(
             { writer, grant in
                 writer.writeNodeID(grant.holder)
@@ -168,7 +173,7 @@ extension Codec {
             {
                 var grant = WorkerGrant(
                     holder: try $0.readNodeID(), assignments: try assignments.read(&$0), stopped: try stopped.read(&$0))
-                try $0.readWorkerGrantFields(of: &grant)
+                try $0.readWorkerGrantFields(into: &grant)
                 return grant
             })
     }
@@ -189,7 +194,7 @@ extension Codec {
     }
 
     static var workerReports: Codec<[WorkerReport]> {
-        .array(of: .workerReport, upTo: Limits.leasesPerWorker, "reports")
+        .array(of: .workerReport, upTo: Limits.leasesPerWorker, fieldName: "reports")
     }
 
     private static var workerReport: Codec<WorkerReport> {
@@ -201,7 +206,7 @@ extension Codec {
     }
 
     static var workerVerdicts: Codec<[WorkerVerdict?]> {
-        .array(of: .workerVerdict, upTo: Limits.leasesPerWorker, "verdicts")
+        .array(of: .workerVerdict, upTo: Limits.leasesPerWorker, fieldName: "verdicts")
     }
 
     private static var workerVerdict: Codec<WorkerVerdict?> {
@@ -275,7 +280,7 @@ extension Codec {
 
     static var workerWakeup: Codec<WorkerWakeup> {
         let workers = Codec<[NodeName]>.array(
-            of: .init({ $0.writeNodeName($1) }, { try $0.readNodeName() }), upTo: Limits.workers, "workers")
+            of: .init({ $0.writeNodeName($1) }, { try $0.readNodeName() }), upTo: Limits.workers, fieldName: "workers")
         return .init(
             { writer, wakeup in
                 workers.write(&writer, wakeup.workers)

@@ -13,13 +13,14 @@ struct LeaseAcquirer: Sendable {
     struct LeaseRound {
         let request: LeaseRequest
         let held: [WorkerLease]
-        /// Whether `held` is the worker's complete list of leases, which every owner must then receive.
+        /// Whether `held` lists all of the worker's leases. If so, every owner must be contacted, so that it can revoke
+        /// the leases that are not listed.
         let isFullReport: Bool
         let view: View
         var tasks: [LeasedTask] = []
         var stopped: [StoppedLease] = []
 
-        init(_ request: LeaseRequest, _ held: [WorkerLease], isFullReport: Bool, _ view: View) {
+        init(_ request: LeaseRequest, heldLeases held: [WorkerLease], isFullReport: Bool, view: View) {
             self.request = request
             self.held = held
             self.isFullReport = isFullReport
@@ -29,18 +30,18 @@ struct LeaseAcquirer: Sendable {
             }.map { StoppedLease($0, .lost) }
         }
 
-        /// Builds the request to the owner of `portion`.
+        /// Builds the lease request for the owner named in `selection`.
         ///
         /// - Parameter renewsLeases: whether the request also renews the worker's leases at that owner.
-        func ownerRequest(for portion: OfferBook.Selection, renewsLeases: Bool) -> WorkerLeaseRequest {
+        func ownerRequest(for selection: OfferBook.Selection, renewsLeases: Bool) -> WorkerLeaseRequest {
             WorkerLeaseRequest(
                 worker: request.worker, leaseMilliseconds: UInt32(clamping: request.leaseDuration.milliseconds),
-                wanted: UInt32(clamping: max(0, portion.wanted)),
-                taskTypes: portion.wanted > 0 ? request.taskTypes : [],
-                queues: request.queues, held: renewsLeases ? heldLeases(ownedBy: portion.owner) : [],
+                wanted: UInt32(clamping: max(0, selection.wanted)),
+                taskTypes: selection.wanted > 0 ? request.taskTypes : [],
+                queues: request.queues, held: renewsLeases ? heldLeases(ownedBy: selection.owner) : [],
                 listsAllLeases: renewsLeases && isFullReport,
-                preferredTasks: portion.preferredTasks, sortKeyLimit: portion.sortKeyLimit,
-                offerLimit: portion.offerLimit)
+                preferredTasks: selection.preferredTasks, sortKeyLimit: selection.sortKeyLimit,
+                offerLimit: selection.offerLimit)
         }
 
         func heldLeases(ownedBy owner: NodeName) -> [WorkerLease] {
@@ -58,54 +59,58 @@ struct LeaseAcquirer: Sendable {
         }
     }
 
-    /// Leases the best ready tasks in the cluster to the worker, querying their owners concurrently until `wanted`
-    /// tasks are leased.
+    /// Leases the best ready tasks in the cluster to the worker, querying their owners concurrently until `wantedCount`
+    /// tasks are leased or none are left.
     ///
     /// - Parameters:
-    ///   - renewsLeases: whether to renew the `held` leases at their owners.
-    ///   - isFullReport: whether `held` is the worker's complete list of leases, which every owner must then receive.
-    ///   - hasWaited: whether the worker has already waited for tasks in this poll.
-    func leaseFromOwners(
-        _ request: LeaseRequest, _ held: [WorkerLease], wanted: Int, renewsLeases: Bool, isFullReport: Bool,
-        hasWaited: Bool
+    ///   - renewsLeases: whether to renew the worker's held leases at their owners.
+    ///   - listsAllHeldLeases: whether the held leases are all of the worker's leases. If so, every owner is contacted,
+    ///     so that it can revoke the others.
+    ///   - hasWaitedForTasks: whether the worker has already waited for tasks in this poll.
+    func leaseTasksFromOwners(
+        _ request: LeaseRequest, heldLeases held: [WorkerLease], wantedCount: Int, renewsLeases: Bool,
+        listsAllHeldLeases: Bool,
+        hasWaitedForTasks: Bool
     ) async -> (tasks: [LeasedTask], stopped: [StoppedLease]) {
         guard let view = node.view else { return ([], []) }
-        var round = LeaseRound(request, held, isFullReport: isFullReport, view)
+        var round = LeaseRound(request, heldLeases: held, isFullReport: listsAllHeldLeases, view: view)
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
         var ownersToContact = Set(view.ledgers.map(\.primary.name)).filter {
-            isFullReport || renewsLeases && !round.heldLeases(ownedBy: $0).isEmpty
+            listsAllHeldLeases || renewsLeases && !round.heldLeases(ownedBy: $0).isEmpty
         }
-        var needsMore = wanted > 0
+        var needsMore = wantedCount > 0
         var requests = 0
         while needsMore || !ownersToContact.isEmpty {
             requests += 1
-            let remainder = wanted - round.tasks.count
-            var portions =
+            let remainder = wantedCount - round.tasks.count
+            var selections =
                 needsMore
-                ? await components.workerRequests.selectTasksByOwner(remainder, for: interest, hasWaited: hasWaited)
+                ? await components.workerRequests.selectTasksByOwner(
+                    upTo: remainder, for: interest, hasWaitedForTasks: hasWaitedForTasks)
                 : []
-            needsMore = !portions.isEmpty
-            for owner in ownersToContact.sorted() where !portions.contains(where: { $0.owner == owner }) {
-                portions.append(OfferBook.Selection(owner: owner, wanted: 0))
+            needsMore = !selections.isEmpty
+            for owner in ownersToContact.sorted() where !selections.contains(where: { $0.owner == owner }) {
+                selections.append(OfferBook.Selection(owner: owner, wanted: 0))
             }
-            await requestLeases(portions, for: interest, ownersToContact, &round)
+            await requestLeases(selections, for: interest, renewingAtOwners: ownersToContact, into: &round)
             ownersToContact = []
             // Try again, because the selected tasks may be gone or may not fit in one response.
-            needsMore = needsMore && round.tasks.count < wanted && requests < Limits.leaseRounds && !Task.isCancelled
+            needsMore =
+                needsMore && round.tasks.count < wantedCount && requests < Limits.leaseRounds && !Task.isCancelled
         }
-        // Owners that run an older version send no offers, so query them one at a time.
-        for owner in await components.workerRequests.ownersWithoutOffers(for: interest) where round.tasks.count < wanted
-        {
-            let portion = OfferBook.Selection(
-                owner: owner, wanted: wanted - round.tasks.count, offerLimit: Limits.offers.lowerBound)
-            await requestLeases([portion], for: interest, [], &round)
+        // Owners that run an older version do not list their ready tasks, so request leases from them one at a time.
+        for owner in await components.workerRequests.ownersWithoutOffers(for: interest)
+        where round.tasks.count < wantedCount {
+            let selection = OfferBook.Selection(
+                owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
+            await requestLeases([selection], for: interest, renewingAtOwners: [], into: &round)
         }
         return (round.tasks, round.stopped)
     }
 
-    /// Requests every owner's ready tasks now, bypassing the cached offers, so that a poll sees each task that was
-    /// accepted or released before it started.
-    func leaseFromFreshOffers(_ request: LeaseRequest, wanted: Int) async -> [LeasedTask] {
+    /// Leases tasks after fetching each owner's best ready task, instead of using this node's cache. A poll therefore
+    /// sees every task that was accepted or released before the poll started.
+    func leaseTasksBypassingCache(_ request: LeaseRequest, wantedCount: Int) async -> [LeasedTask] {
         guard let view = node.view else { return [] }
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
         let offersRequest = WorkerLeaseRequest(
@@ -114,8 +119,9 @@ struct LeaseAcquirer: Sendable {
             let response = await node.rpc.call(
                 .acquireLeases, offersRequest, at: owner,
                 within: Limits.freshOfferTimeout + node.links.roundTripTimes.requestLatencyAllowance(to: owner))
-            return node.valueOrLog(
-                response, at: .request, "this lease request gives the worker no tasks from node \(owner)")?.offers?
+            return node.valueOrLogError(
+                response, at: .request, effect: "this lease request gives the worker no tasks from node \(owner)")?
+                .offers?
                 .tasks.first
                 .map {
                     (owner: owner, offer: $0)
@@ -123,28 +129,32 @@ struct LeaseAcquirer: Sendable {
         }.compactMap(\.self).sorted {
             ($1.offer.priority, $0.offer.enqueuedAt) < ($0.offer.priority, $1.offer.enqueuedAt)
         }
-        var round = LeaseRound(request, [], isFullReport: false, view)
-        for (owner, _) in best where round.tasks.count < wanted {
-            let portion = OfferBook.Selection(
-                owner: owner, wanted: wanted - round.tasks.count, offerLimit: Limits.offers.lowerBound)
-            await requestLeases([portion], for: interest, [], &round)
+        var round = LeaseRound(request, heldLeases: [], isFullReport: false, view: view)
+        for (owner, _) in best where round.tasks.count < wantedCount {
+            let selection = OfferBook.Selection(
+                owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
+            await requestLeases([selection], for: interest, renewingAtOwners: [], into: &round)
         }
         return round.tasks
     }
 
     func requestLeases(
-        _ portions: [OfferBook.Selection], for interest: OfferInterest, _ ownersToContact: Set<NodeName>,
-        _ round: inout LeaseRound
+        _ selections: [OfferBook.Selection], for interest: OfferInterest,
+        renewingAtOwners ownersToContact: Set<NodeName>,
+        into round: inout LeaseRound
     ) async {
-        let requests = portions.map {
+        let requests = selections.map {
             ($0, round.ownerRequest(for: $0, renewsLeases: ownersToContact.contains($0.owner)))
         }
-        let grants = await concurrentMap(requests) { [self] portion, ownerRequest in
+        let grants = await concurrentMap(requests) { [self] selection, ownerRequest in
             let response = await node.rpc.call(
-                .acquireLeases, ownerRequest, at: portion.owner, within: Limits.ownerLeaseTimeout)
-            let grant = node.valueOrLog(
-                response, at: .request, "this lease request gives the worker no tasks from node \(portion.owner)")
-            if portion.wanted > 0 { await components.workerRequests.recordGrant(portion, for: interest, grant) }
+                .acquireLeases, ownerRequest, at: selection.owner, within: Limits.ownerLeaseTimeout)
+            let grant = node.valueOrLogError(
+                response, at: .request,
+                effect: "this lease request gives the worker no tasks from node \(selection.owner)")
+            if selection.wanted > 0 {
+                await components.workerRequests.recordLeaseResponse(to: selection, for: interest, grant: grant)
+            }
             return grant
         }
         for grant in grants { if let grant { round.add(grant) } }
@@ -152,8 +162,9 @@ struct LeaseAcquirer: Sendable {
 }
 
 extension Limits {
-    /// The maximum number of rounds of owner requests for one response to a worker.
+    /// The maximum number of rounds of lease requests that a node sends to task owners while it serves one worker
+    /// request.
     static let leaseRounds = 8
-    /// How long a short poll waits for an owner's offers.
+    /// How long a worker's poll with little or no wait time waits for an owner to list its ready tasks.
     static let freshOfferTimeout = Duration.milliseconds(500)
 }

@@ -25,18 +25,19 @@ struct NodeTaskTypeService: TaskTypeService {
         }
     }
 
-    /// Returns the task types that can be submitted, querying the other nodes if any of `wanted` is unknown here.
+    /// Returns the task types that can be submitted, querying the other nodes if any of `requiredTypes` is unknown
+    /// here.
     ///
-    /// A type that one node has confirmed must be valid on all nodes. Before a type is rejected, the peers are
-    /// therefore checked, because they may have learned of it only a moment ago.
-    func submittableTypes(including wanted: Set<String>) async -> [String] {
-        let known = names + TaskSpec.submittableTypes.filter(wanted.contains)
-        guard !wanted.isSubset(of: known), node.typeSearch.tryAcquire(at: node.now) else { return known }
+    /// A type that one node has accepted must be accepted by all nodes. The peers are queried because one of them may
+    /// have learned of the type only a moment ago.
+    func submittableTypes(including requiredTypes: Set<String>) async -> [String] {
+        let known = names + TaskSpec.submittableTypes.filter(requiredTypes.contains)
+        guard !requiredTypes.isSubset(of: known), node.typeSearch.tryAdmitLookup(at: node.now) else { return known }
         let others = await node.rpc.callPeers(.status, (), within: Limits.statusTimeout).responses.values
         let discovered = others.reduce(into: Set<String>()) { discovered, status in
             discovered.formUnion(status.taskTypes)
             discovered.formUnion(status.newTypes)
-        }.intersection(wanted).filter { !$0.hasPrefix(TaskSpec.reservedTypePrefix) }
+        }.intersection(requiredTypes).filter { !$0.hasPrefix(TaskSpec.reservedTypePrefix) }
         return Set(known).union(names).union(discovered).sorted()
     }
 
@@ -84,12 +85,12 @@ struct NodeTaskTypeService: TaskTypeService {
 
     /// Returns whether a type has unfinished tasks or an endpoint, or is used by a schedule or a subscription. Also
     /// returns true if this cannot be determined now.
-    func isInUse(_ type: String) async -> Bool {
+    func isTaskTypeInUse(_ type: String) async -> Bool {
         let settings = node.settings
         if settings?.typeSettings(named: type).endpoint != nil { return true }
         let templates = (settings?.schedules.map(\.task) ?? []) + (settings?.subscriptions.map(\.task) ?? [])
         for template in templates {
-            // Dropped: an undecodable task might have this type, so the type is kept.
+            // Dropped: a task decoding error; that task might have this type, so the type counts as in use.
             guard let spec = try? TaskSpec(encoded: template) else { return true }
             if spec.type == type { return true }
         }

@@ -19,7 +19,7 @@ struct NodeWorkerService: WorkerService {
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
         if let app = request.info.app {
-            components.history.addDeployAnnotation(workerVersion: app, serving: request.taskTypes)
+            components.history.addDeployAnnotation(workerVersion: app, taskTypes: request.taskTypes)
         }
         let response = await handleLeaseRequest(request)
         node.workerPresence.recordResponse(requestID, isDisconnected: Task.isCancelled, at: node.now)
@@ -31,10 +31,10 @@ struct NodeWorkerService: WorkerService {
         if let reason = await healthService.notReadyReason() { return .unavailable(reason) }
         var request = request
         let known = await components.workerRequests.registerServedTypes(
-            request.taskTypes, renewing: !request.isForEndpoints)
+            request.taskTypes, renewingTimestamps: !request.isForEndpoints)
         if known.isEmpty, !request.taskTypes.isEmpty { return .tooManyTypes }
         request.taskTypes = known
-        guard let poll = await components.workerRequests.beginPoll(request.worker) else {
+        guard let poll = await components.workerRequests.beginPoll(for: request.worker) else {
             return .unavailable("too many workers are polling this node; use another node")
         }
         let response = await pollForTasks(request, for: poll)
@@ -49,28 +49,34 @@ struct NodeWorkerService: WorkerService {
         let deadline = node.now + request.wait
         var held = request.heldLeases ?? []
         // Skip contacting the owners if the leases of a busy worker have not changed since its last request.
-        var mustContactOwners = await !components.workerRequests.hasFreshLeaseCache(request.worker, held)
+        var mustContactOwners = await !components.workerRequests.hasFreshLeaseCache(
+            forWorker: request.worker, matching: held)
         var isFullReport = request.heldLeases != nil && mustContactOwners
-        // If the worker has polled another node in between, its owners notify that node until this node contacts them.
+        // If the worker has polled another node since its last request here, the owners send their notifications to
+        // that node until this node renews the leases.
         var needsRenewal = !mustContactOwners && !held.isEmpty
-        /// The number of consecutive rounds without a task. The owners' ready tasks may be for other workers, for
-        /// example in another queue.
+        /// The number of consecutive rounds in which no task was leased. A wakeup can yield no task, for example if the
+        /// ready tasks are in a queue that this worker does not serve.
         var misses = 0
         while true {
             let wanted = max(0, request.limit - held.count)
-            var (tasks, stopped) = await leaseAcquirer.leaseFromOwners(
-                request, held, wanted: wanted, renewsLeases: mustContactOwners, isFullReport: isFullReport,
-                hasWaited: misses > 0)
-            // A longer poll is woken by the owners, so it can start from cached offers.
+            var (tasks, stopped) = await leaseAcquirer.leaseTasksFromOwners(
+                request, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
+                listsAllHeldLeases: isFullReport,
+                hasWaitedForTasks: misses > 0)
+            // A short poll bypasses the cached ready tasks. A longer poll need not, because the owners wake it when
+            // they have tasks.
             if misses == 0, tasks.count < wanted, request.wait < Limits.demandRenewalInterval,
                 tasks.isEmpty || request.wait == .zero
             {
-                tasks += await leaseAcquirer.leaseFromFreshOffers(request, wanted: wanted - tasks.count)
+                tasks += await leaseAcquirer.leaseTasksBypassingCache(request, wantedCount: wanted - tasks.count)
             }
-            guard !Task.isCancelled else { return await abandonPoll(poll, held, tasks, request) }
+            guard !Task.isCancelled else {
+                return await abandonPoll(poll, heldLeases: held, releasing: tasks, request: request)
+            }
             if request.heldLeases != nil {
                 await components.workerRequests.cacheLeases(
-                    poll, held + tasks.map(\.lease), isRenewed: mustContactOwners)
+                    for: poll, heldLeases: held + tasks.map(\.lease), wereJustRenewed: mustContactOwners)
             }
             isFullReport = false
             misses += 1
@@ -85,22 +91,26 @@ struct NodeWorkerService: WorkerService {
             needsRenewal = needsRenewal && !mustContactOwners
             let timeout = min(remaining, request.leaseDuration / 3, needsRenewal ? Limits.leaseCacheTTL : remaining)
             await components.workerRequests.waitForWakeup(
-                poll, for: interest, atMost: timeout, isEager: misses <= Limits.eagerPollMisses)
+                poll, for: interest, atMost: timeout, notifiesOwnersNow: misses <= Limits.eagerPollMisses)
             let update = await components.workerRequests.takePollUpdates(poll)
             if !update.finished.isEmpty { misses = 0 }
             held.removeAll { update.finished.contains($0) }
             mustContactOwners = update.isUpdateDue
             // A closed connection is no evidence that the worker is alive, so its leases must not be renewed.
-            guard !Task.isCancelled else { return await abandonPoll(poll, held, [], request) }
+            guard !Task.isCancelled else {
+                return await abandonPoll(poll, heldLeases: held, releasing: [], request: request)
+            }
         }
     }
 
-    /// Handles a client that disconnected, possibly because the worker died, and releases the tasks that were just
-    /// leased for it.
+    /// Ends the poll of a client that disconnected, possibly because the worker died, and releases the tasks that were
+    /// just leased for that worker.
     private func abandonPoll(
-        _ poll: WorkerRequests.Poll, _ held: [WorkerLease], _ tasks: [LeasedTask], _ request: LeaseRequest
+        _ poll: WorkerRequests.Poll, heldLeases held: [WorkerLease], releasing tasks: [LeasedTask],
+        request: LeaseRequest
     ) async -> LeaseResponse {
-        await components.workerRequests.handleDisconnect(poll, held, after: request.leaseDuration)
+        await components.workerRequests.recordDisconnect(
+            during: poll, heldLeases: held, leaseDuration: request.leaseDuration)
         _ = await reportOutcomes(tasks.map { ($0.lease, .released) })
         return .tasks([], stopped: [])
     }
@@ -133,12 +143,12 @@ struct NodeWorkerService: WorkerService {
         }
         let deadline = node.now + Limits.ownerRetryTimeout
         while !reports.isEmpty {
-            reports = await sendOutcomesToOwners(reports, &verdicts)
+            reports = await sendReportsReturningUnsettled(reports, storingVerdictsIn: &verdicts)
             guard !reports.isEmpty, node.now < deadline, !Task.isCancelled else { break }
             // The tasks may be changing owners, so retry shortly.
             await node.scheduler.sleep(for: Limits.ownerRetryDelay)
         }
-        await components.workerRequests.handleFinishedLeases(
+        await components.workerRequests.removeFinishedLeases(
             zip(outcomes, verdicts).compactMap { entry, verdict in
                 if case .settled = verdict { entry.lease } else { nil }
             })
@@ -148,8 +158,8 @@ struct NodeWorkerService: WorkerService {
     /// Sends each report to the task's owner and stores the verdicts.
     ///
     /// - Returns: the reports for which no owner returned a verdict.
-    private func sendOutcomesToOwners(
-        _ reports: [(position: Int, report: WorkerReport)], _ verdicts: inout [LeaseVerdict]
+    private func sendReportsReturningUnsettled(
+        _ reports: [(position: Int, report: WorkerReport)], storingVerdictsIn verdicts: inout [LeaseVerdict]
     ) async -> [(position: Int, report: WorkerReport)] {
         guard let view = node.view else { return reports }
         var remaining: [(position: Int, report: WorkerReport)] = []
@@ -164,7 +174,7 @@ struct NodeWorkerService: WorkerService {
         }
         let parts = owners.sorted { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }.flatMap { owner, reports in
             owner.map { owner in
-                reports.splitIntoBatches(within: .reports, cost: \.report.report.cost).map {
+                reports.splitIntoBatches(within: .reports, byteSize: \.report.report.cost).map {
                     (owner: owner, reports: Array($0))
                 }
             } ?? []
@@ -173,7 +183,7 @@ struct NodeWorkerService: WorkerService {
             let result = await node.rpc.call(
                 .workerOutcomes, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1)
             )
-            return node.valueOrLog(result, at: .request, "the worker must resend its task results")
+            return node.valueOrLogError(result, at: .request, effect: "the worker must resend its task results")
         }
         for (part, response) in zip(parts, responses) {
             for (index, (position, report)) in part.reports.enumerated() {
@@ -208,7 +218,7 @@ struct NodeWorkerService: WorkerService {
                 let result = await node.rpc.call(
                     .reportProgress, ProgressRequest(holder: holder, update: update), at: owner,
                     within: Limits.commitDeadline + .seconds(1))
-                if let response = node.valueOrLog(result, at: .request, "the progress update is delayed") {
+                if let response = node.valueOrLogError(result, at: .request, effect: "the progress update is delayed") {
                     return response
                 }
             }
@@ -233,7 +243,10 @@ struct NodeWorkerService: WorkerService {
             let renewal = WorkerLeaseRequest(
                 worker: worker, leaseMilliseconds: UInt32(clamping: leaseDuration.milliseconds), held: ownerLeases)
             let response = await node.rpc.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout)
-            guard let grant = node.valueOrLog(response, at: .request, "the worker must repeat its lease request") else {
+            guard
+                let grant = node.valueOrLogError(
+                    response, at: .request, effect: "the worker must repeat its lease request")
+            else {
                 return nil
             }
             stopped += grant.stopped
@@ -243,7 +256,8 @@ struct NodeWorkerService: WorkerService {
 }
 
 extension Limits {
-    /// The number of rounds without a task after which a worker is notified of ready tasks only once a second.
+    /// The number of lease rounds without a task after which a waiting worker is notified of ready tasks only once a
+    /// second instead of immediately.
     static let eagerPollMisses = 2
     /// The timeout of a lease request to an owner.
     static let ownerLeaseTimeout = Duration.seconds(3)

@@ -7,7 +7,7 @@ final class TypeLookupLimiter: Sendable {
     private let recent = Mutex<(since: Instant, count: Int)>((Instant(nanoseconds: .min), 0))
 
     /// Counts a lookup, and returns false if this second's limit is exceeded.
-    func tryAcquire(at now: Instant) -> Bool {
+    func tryAdmitLookup(at now: Instant) -> Bool {
         recent.withLock { recent in
             if now - recent.since > .seconds(1) { recent = (now, 0) }
             recent.count += 1

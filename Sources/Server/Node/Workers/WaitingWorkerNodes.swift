@@ -13,7 +13,8 @@ struct WaitingWorkerNodes {
         let until: Instant
     }
 
-    /// The waiting nodes. The most recently notified node is last once it registers again.
+    /// The nodes with waiting workers, in registration order. A notified node is removed, and goes to the end when it
+    /// registers again.
     private var waiting: [Waiting] = []
 
     /// The total number of tasks that the waiting workers would take.
@@ -31,17 +32,19 @@ struct WaitingWorkerNodes {
         }
     }
 
-    /// Removes and returns the nodes to notify, each with its matching task types.
+    /// Removes and returns the nodes to notify of ready tasks, each with its matching task types.
     ///
-    /// - Parameter count: The number of ready tasks, which limits the number of nodes.
-    mutating func takeNodesToNotify(upTo count: Int, at now: Instant, where mayHave: (String) -> Bool) -> [(
-        NodeID, [String]
-    )] {
+    /// - Parameter count: The number of ready tasks, which is the maximum number of nodes to return.
+    mutating func takeNodesToNotify(upTo count: Int, at now: Instant, where mayHaveReadyTasksOfType: (String) -> Bool)
+        -> [(
+            NodeID, [String]
+        )]
+    {
         guard !waiting.isEmpty else { return [] }
         waiting.removeAll { $0.until <= now }
         var selected: [(NodeID, [String])] = []
         for entry in waiting where selected.count < count {
-            let types = entry.interest.taskTypes.filter(mayHave)
+            let types = entry.interest.taskTypes.filter(mayHaveReadyTasksOfType)
             if !types.isEmpty { selected.append((entry.node, types)) }
         }
         waiting.removeAll { entry in selected.contains { $0.0 == entry.node } }
@@ -49,7 +52,7 @@ struct WaitingWorkerNodes {
     }
 }
 
-/// The combined demand of the workers that wait at one node.
+/// The task types, and the total number of tasks, that the workers at one node are waiting for.
 struct WorkerInterest: Hashable, Sendable {
     var taskTypes: [String]
     var wanted: UInt32

@@ -18,10 +18,10 @@ final class WorkerLeaseServer: @unchecked Sendable {
     /// The total number of tasks that the waiting workers would take.
     var wanted: Int { waitingNodes.wanted }
 
-    /// Renews a worker's leases and leases new tasks to it. New leases are returned once they are committed.
+    /// Renews a worker's leases and leases new tasks to the worker. New leases are returned once they are committed.
     ///
-    /// - Parameter workerNode: The node that the worker is connected to. That node may request only offers, without any
-    ///   lease.
+    /// - Parameter workerNode: The node that the worker is connected to. That node may also send a request that only
+    ///   lists the ready tasks and leases none.
     func handleLeaseRequest(
         _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, on queue: isolated OwnedQueue,
         _ reply: @escaping @Sendable (WorkerGrant?) -> Void
@@ -29,20 +29,22 @@ final class WorkerLeaseServer: @unchecked Sendable {
         guard leaseRequest.wanted > 0 || !leaseRequest.held.isEmpty || leaseRequest.listsAllLeases else {
             return reply(
                 WorkerGrant(
-                    holder: node.identity, assignments: [], stopped: [], offers: offers(for: leaseRequest, on: queue)))
+                    holder: node.identity, assignments: [], stopped: [],
+                    offers: readyTaskOffers(for: leaseRequest, on: queue)))
         }
         let stopped = queue.owner.renewLeases(
-            for: leaseRequest, at: workerNode.name, now: node.now, timestamp: node.timestamp)
+            for: leaseRequest, via: workerNode.name, at: node.now, timestamp: node.timestamp)
         let holder = NodeID(name: leaseRequest.worker, generation: Generation(leaseSecrets.next()))
         let tasks = queue.owner.leaseTasks(
-            for: leaseRequest, as: holder, at: workerNode.name, bytes: Limits.leasedBytes, now: node.now,
+            for: leaseRequest, as: holder, via: workerNode.name, maxBytes: Limits.leasedBytes, at: node.now,
             timestamp: node.timestamp)
         queue.scheduleTurn()
-        let extended = queue.owner.ledgersWithUncommittedExtensions(of: leaseRequest.held)
+        let extended = queue.owner.ledgersWithUncommittedDurationChanges(of: leaseRequest.held)
         guard !tasks.isEmpty || !extended.isEmpty else {
             return reply(
                 WorkerGrant(
-                    holder: holder, assignments: [], stopped: stopped, offers: offers(for: leaseRequest, on: queue)))
+                    holder: holder, assignments: [], stopped: stopped,
+                    offers: readyTaskOffers(for: leaseRequest, on: queue)))
         }
         let ledgers = extended.union(tasks.map(\.ledger)).sorted()
         let collector = PartCollector(Set<LedgerID>(), of: ledgers.count) { [self] committed in
@@ -52,24 +54,28 @@ final class WorkerLeaseServer: @unchecked Sendable {
             if given.isEmpty, !extended.isSubset(of: committed) { return reply(nil) }
             let offers = queue.onLoop {
                 $0.failovers.recordTaskStarts(in: given.lazy.map(\.ledger), at: $0.node.timestamp)
-                return self.offers(for: leaseRequest, given: given.count, on: $0)
+                return self.readyTaskOffers(for: leaseRequest, grantedCount: given.count, on: $0)
             }
             reply(WorkerGrant(holder: holder, assignments: given, stopped: stopped, offers: offers))
         }
         for ledger in ledgers {
             let request = queue.commits.nextRequestNumber()
-            queue.owner.acknowledgeAfterCommit(request: request, in: ledger)
-            queue.whenCommitted(request) { isCommitted in collector.addPart { if isCommitted { $0.insert(ledger) } } }
+            queue.owner.acknowledgeAfterCommit(requestID: request, in: ledger)
+            queue.whenCommitted(requestNumber: request) { isCommitted in
+                collector.addPart { if isCommitted { $0.insert(ledger) } }
+            }
         }
     }
 
-    /// Returns the tasks that this node could lease to the worker. If some of the chosen tasks were gone, offers are
-    /// always included, so that the worker's node can choose again.
-    private func offers(for leaseRequest: WorkerLeaseRequest, given: Int = 0, on queue: isolated OwnedQueue) -> Offers?
-    {
-        let isShort = !leaseRequest.preferredTasks.isEmpty && given < Int(leaseRequest.wanted)
+    /// Returns the ready tasks that this node could lease to the worker, or nil if the request does not need them. They
+    /// are always returned if some of the tasks that the request selected are gone, so that the worker's node can
+    /// select again.
+    private func readyTaskOffers(
+        for leaseRequest: WorkerLeaseRequest, grantedCount: Int = 0, on queue: isolated OwnedQueue
+    ) -> Offers? {
+        let isShort = !leaseRequest.preferredTasks.isEmpty && grantedCount < Int(leaseRequest.wanted)
         let limit = max(leaseRequest.offerLimit, isShort ? Limits.offers.lowerBound : 0)
-        return limit > 0 ? queue.owner.offers(for: leaseRequest, limit: limit, at: node.now) : nil
+        return limit > 0 ? queue.owner.nextReadyTaskOffers(for: leaseRequest, limit: limit, at: node.now) : nil
     }
 
     private func revokeLeases(_ tasks: [Assignment], on queue: isolated OwnedQueue) {
@@ -78,28 +84,29 @@ final class WorkerLeaseServer: @unchecked Sendable {
     }
 
     /// Records that workers are waiting for tasks at `workerNode`.
-    func handleWorkerInterest(_ interest: WorkerInterest, from workerNode: NodeID, on queue: isolated OwnedQueue) {
+    func registerWaitingWorkers(_ interest: WorkerInterest, from workerNode: NodeID, on queue: isolated OwnedQueue) {
         waitingNodes.register(workerNode, for: interest, until: node.now + Limits.workerInterestLifetime)
         queue.scheduleTurn()
     }
 
-    /// Notifies the nodes whose workers have a pending notification or may find a ready task here.
+    /// Wakes the workers whose leases have changed, and notifies the nodes whose waiting workers could run a ready task
+    /// of this node.
     func notifyWorkers(on queue: isolated OwnedQueue) {
         for (workerNode, workers) in queue.owner.takeWorkersToNotify() {
             guard let process = node.nodeID(named: workerNode) else { continue }
             node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: workers, taskTypes: []), to: process)
         }
         for (workerNode, types) in waitingNodes.takeNodesToNotify(
-            upTo: queue.owner.readyCount, at: node.now, where: { queue.owner.mayHaveReadyTasks([$0]) })
+            upTo: queue.owner.readyCount, at: node.now, where: { queue.owner.mayHaveReadyTasks(ofTypes: [$0]) })
         {
             node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: [], taskTypes: types), to: workerNode)
         }
     }
 
     /// Records the outcomes that workers report, and replies with a verdict for each once it is committed.
-    func handleWorkerReports(
+    func recordWorkerOutcomes(
         _ reports: [WorkerReport], on queue: isolated OwnedQueue,
-        _ reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void
+        reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void
     ) {
         let verdicts = PartCollector([WorkerVerdict?](repeating: nil, count: reports.count), of: reports.count) {
             reply($0)
@@ -107,13 +114,13 @@ final class WorkerLeaseServer: @unchecked Sendable {
         for (index, report) in reports.enumerated() {
             let request = queue.commits.nextRequestNumber()
             let isTaken = queue.owner.receive(
-                report.report, of: report.holder, request: request, at: node.now, timestamp: node.timestamp,
+                report.report, fromWorker: report.holder, requestID: request, at: node.now, timestamp: node.timestamp,
                 into: &queue.effects)
             guard isTaken else {
                 verdicts.addPart { _ in }
                 continue
             }
-            queue.whenCommitted(request) { isCommitted in
+            queue.whenCommitted(requestNumber: request) { isCommitted in
                 let verdict = isCommitted ? self.verdict(for: report.report, on: queue) : nil
                 verdicts.addPart { $0[index] = verdict }
             }
@@ -123,17 +130,18 @@ final class WorkerLeaseServer: @unchecked Sendable {
 
     /// Records an attempt's progress or checkpoint.
     ///
-    /// - Parameter reply: For a checkpoint, called after the commit. Receives nil if the outcome is unknown.
-    func handleAttemptUpdate(
+    /// - Parameter reply: Called immediately for progress, and after the commit for a checkpoint. Receives nil if it is
+    ///   unknown whether the update was recorded.
+    func recordAttemptProgress(
         _ update: ProgressRequest, on queue: isolated OwnedQueue,
-        _ reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void
+        reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void
     ) {
-        let response = queue.owner.handleAttemptUpdate(
+        let response = queue.owner.recordProgressOrCheckpoint(
             update.update, from: update.holder, at: node.now, timestamp: node.timestamp)
         if response == .recorded, update.update.checkpoint != nil {
             let request = queue.commits.nextRequestNumber()
-            queue.owner.acknowledgeAfterCommit(request: request, in: update.update.attempt.ledger)
-            queue.whenCommitted(request) { isCommitted in reply(isCommitted ? .recorded : nil) }
+            queue.owner.acknowledgeAfterCommit(requestID: request, in: update.update.attempt.ledger)
+            queue.whenCommitted(requestNumber: request) { isCommitted in reply(isCommitted ? .recorded : nil) }
         } else {
             reply(response)
         }
@@ -162,8 +170,8 @@ private final class PartCollector<Value>: @unchecked Sendable {
         self.done = done
     }
 
-    func addPart(_ change: (inout Value) -> Void) {
-        change(&value)
+    func addPart(_ mergeIntoValue: (inout Value) -> Void) {
+        mergeIntoValue(&value)
         remaining -= 1
         if remaining == 0 { done(value) }
     }

@@ -21,13 +21,14 @@ final class WorkerPresence: Sendable {
         /// When the latest request started waiting. Nil once it has a response.
         var waitingSince: Instant?
         var lastSeenAt: Instant
-        /// The metadata of the process that used this worker name before the current process.
+        /// The metadata of the process that used this worker name before the current process. Nil if no other process
+        /// has been seen.
         var previousProcess: WorkerInfo?
-        /// The number of requests that another request with the same worker name superseded while their clients were
-        /// still connected.
+        /// The number of times that a new request with this worker name arrived while the client of the previous
+        /// request was still connected.
         var overlaps = 0
         var overlapsSince: Instant
-        /// When two processes were last seen to use the name.
+        /// When two processes were last seen to use this worker name. Nil if that has never happened.
         var sharedAt: Instant?
     }
 
@@ -129,8 +130,8 @@ extension Limits {
     static let workerPresenceTimeout = Duration.seconds(5)
     /// How long an unresponsive worker remains listed.
     static let workerPresenceRetention = Duration.seconds(600)
-    /// How long a worker name is reported as shared after the last evidence. Each of the processes polls again within
-    /// this time.
+    /// How long a worker name stays reported as shared after two processes were last seen using it. The period is long
+    /// enough for both processes to poll again.
     static let sharedNameRetention = Duration.seconds(90)
     /// The number of overlapping requests within `overlapWindow` that indicates two processes with the same name. A
     /// single worker causes a few overlaps too, because its next request may arrive before the node notices that its

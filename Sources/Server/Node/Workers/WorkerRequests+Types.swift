@@ -5,16 +5,16 @@ import ApusWire
 
 /// Tracks the task types that workers serve.
 extension WorkerRequests {
-    /// The name of the file in the node's data directory that stores the types.
+    /// The name of the file in the node's data directory that stores the task types that workers have served.
     static let typesFileName = "task-types"
 
     /// Records that a worker serves these task types.
     ///
-    /// - Parameter renewing: if false, types that were served before keep their timestamp.
+    /// - Parameter renewingTimestamps: if false, types that were served before keep their timestamp.
     /// - Returns: the types that were accepted within the cluster's type limit.
-    func registerServedTypes(_ names: [String], renewing: Bool = true) -> [String] {
+    func registerServedTypes(_ names: [String], renewingTimestamps: Bool = true) -> [String] {
         let (updates, rejected) = types.markServed(
-            names, at: node.timestamp, renewingAfter: renewing ? typeMaintenanceInterval : nil)
+            names, at: node.timestamp, renewingAfter: renewingTimestamps ? typeMaintenanceInterval : nil)
         persistAndBroadcastTypes(updates)
         // The worker repeats its types in every request, so log only when the rejected types change.
         if !rejected.isEmpty, rejected != rejectedTypes {
@@ -31,26 +31,28 @@ extension WorkerRequests {
 
     /// Declares task types before any worker serves them. Returns false if the type limit does not allow all of them.
     func declareTypes(_ names: [String]) -> Bool {
-        let (updates, rejected) = types.declare(names, at: node.timestamp)
+        let (updates, rejected) = types.declareTypes(names, at: node.timestamp)
         persistAndBroadcastTypes(updates)
         return rejected.isEmpty
     }
 
     /// Deletes a task type. Returns false if the type is unknown or already deleted.
     func deleteType(_ type: String) -> Bool {
-        guard let updates = types.delete(type, at: node.timestamp) else { return false }
+        guard let updates = types.deleteType(named: type, at: node.timestamp) else { return false }
         persistAndBroadcastTypes([updates])
         return true
     }
 
-    /// The recently added types, which other nodes may not know yet.
+    /// The recently added task types, which other nodes may not know yet.
     var newTypes: [String] {
         types.all.filter { !$0.isDeleted && node.timestamp - $0.at < Limits.newTypeAge }.map(\.name)
     }
 
     var knownTypes: [WorkerTypes.Entry] { types.all.filter { !$0.isDeleted } }
 
-    func mergeTypes(_ others: [WorkerTypes.Entry]) { persistAndBroadcastTypes(types.merge(others)) }
+    func mergeTypes(_ peerTypes: [WorkerTypes.Entry]) {
+        persistAndBroadcastTypes(types.mergeReturningChanges(peerTypes))
+    }
 
     /// Saves the types to disk and sends the updates to all peers. A peer that already has an update does not forward
     /// it again.
@@ -77,7 +79,7 @@ extension WorkerRequests {
     func runMaintenance() {
         guard !isStopped else { return }
         node.capabilities.expireDepartedNodes(except: node.links.linkedNames)
-        deleteIdleTypes()
+        startDeletingIdleTypes()
         maintenanceTimer = node.scheduler.schedule(after: typeMaintenanceInterval) { [self] in
             onLoop { $0.runMaintenance() }
         }
@@ -85,26 +87,26 @@ extension WorkerRequests {
 
     /// Deletes the types that no worker has served for a long time, unless they are still in use anywhere in the
     /// cluster. A deleted type is restored when a worker serves it again.
-    private func deleteIdleTypes() {
-        let idle = types.idleTypes(for: node.configuration.typeRetention, at: node.timestamp)
+    private func startDeletingIdleTypes() {
+        let idle = types.typesIdle(longerThan: node.configuration.typeRetention, at: node.timestamp)
         guard !idle.isEmpty, !isCheckingTypeUsage else { return }
         isCheckingTypeUsage = true
         let service = NodeTaskTypeService(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
-            var unused: [String] = []
+            var unusedTypes: [String] = []
             for type in idle {
-                if await !service.isInUse(type) { unused.append(type) }
+                if await !service.isTaskTypeInUse(type) { unusedTypes.append(type) }
             }
-            let found = unused
+            let found = unusedTypes
             node.scheduler.execute { self.onLoop { $0.deleteType(found) } }
         }
     }
 
-    private func deleteType(_ unused: [String]) {
+    private func deleteType(_ unusedTypes: [String]) {
         isCheckingTypeUsage = false
         // Check again, because a worker may have served a type during the usage check.
-        let idle = Set(types.idleTypes(for: node.configuration.typeRetention, at: node.timestamp))
-        for type in unused where idle.contains(type) && deleteType(type) {
+        let idle = Set(types.typesIdle(longerThan: node.configuration.typeRetention, at: node.timestamp))
+        for type in unusedTypes where idle.contains(type) && deleteType(type) {
             node.logger.info(
                 "removed a task type that no worker has served recently", metadata: ["type": "\(type)"])
         }

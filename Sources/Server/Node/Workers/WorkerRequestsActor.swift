@@ -25,30 +25,31 @@ actor WorkerRequests {
         /// Whether a wakeup arrived while the poll was not waiting.
         var hasPendingWakeup = false
         /// The leases whose outcomes the worker reported in separate requests during this poll.
-        var finished: Set<WorkerLease> = []  // Bound: the leases of one worker.
+        var finished: Set<WorkerLease> = []  // Bound: at most the number of leases that one worker holds.
         /// Whether the poll must contact the owners, to renew the worker's leases or to fetch changes to them.
         var needsOwnerContact = false
     }
 
     /// A worker's leases as this node last saw them, and when they were last renewed at the owners.
     private struct CachedLeases {
-        var held: Set<WorkerLease>  // Bound: the leases of one worker.
+        var held: Set<WorkerLease>  // Bound: at most the number of leases that one worker holds.
         var renewedAt: Instant
     }
 
-    private var polls: [NodeName: PollState] = [:]  // Bound: `Limits.workers`.
+    private var polls: [NodeName: PollState] = [:]  // Bound: at most `Limits.workers` entries.
     private var leaseCache = Table<NodeName, CachedLeases>(
         "worker_memories", limit: Limits.workers, age: Limits.leaseCacheTTL, whenFull: .dropOldest)
     private var lastPollNumber: UInt64 = 0
-    /// The workers that disconnected without notice, with their leases and the time at which those leases expire at the
-    /// latest.
+    /// The workers that disconnected without notice, each with its leases and the latest time at which those leases
+    /// expire.
     private var disconnected = Table<NodeName, (held: [WorkerLease], until: Instant)>(
         "departed_workers", limit: Limits.workers, age: .seconds(Limits.leaseSecondsRange.upperBound),
         whenFull: .dropOldest)
-    /// The cached offers of ready tasks, by worker interest. See `WorkerRequests+Offers.swift`.
+    /// The caches of the owners' ready tasks, one for each set of task types and queues that workers serve. See
+    /// `WorkerRequests+Offers.swift`.
     var offerBooks = Table<OfferInterest, OfferBook>(
         "offer_books", limit: Limits.offerBooks, age: Limits.offerBookAge, whenFull: .dropOldest)
-    var offerWaits: [UInt64: OfferWait] = [:]  // Bound: `Limits.workers`.
+    var offerWaits: [UInt64: OfferWait] = [:]  // Bound: at most `Limits.workers` entries.
     var lastOfferWaitNumber: UInt64 = 0
     /// The task types that workers have served. See `WorkerRequests+Types.swift`.
     var types: WorkerTypes
@@ -77,7 +78,7 @@ actor WorkerRequests {
 
     /// Registers a worker's new poll and wakes its previous poll, which then returns. Returns nil if the node has
     /// stopped or has too many workers.
-    func beginPoll(_ worker: NodeName) -> Poll? {
+    func beginPoll(for worker: NodeName) -> Poll? {
         guard !isStopped, polls.count < Limits.workers || polls[worker] != nil else { return nil }
         wakeWorker(worker)
         disconnected.remove(worker)
@@ -99,9 +100,10 @@ actor WorkerRequests {
 
     /// Suspends until there may be work for the poll, `limit` has elapsed, or the client disconnects.
     ///
-    /// - Parameter isEager: whether to announce the worker's demand to the owners now instead of at the next renewal.
+    /// - Parameter notifiesOwnersNow: whether to notify the task owners of the waiting worker immediately, instead of
+    ///   in the next periodic announcement.
     func waitForWakeup(
-        _ poll: Poll, for interest: WorkerInterest, atMost limit: Duration, isEager: Bool
+        _ poll: Poll, for interest: WorkerInterest, atMost limit: Duration, notifiesOwnersNow: Bool
     ) async {
         await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
@@ -114,23 +116,23 @@ actor WorkerRequests {
                 polls[poll.worker]?.timer = node.scheduler.schedule(after: limit) { [self] in
                     onLoop { if $0.isCurrent(poll) { $0.wakeWorker(poll.worker, needsOwnerContact: true) } }
                 }
-                if interest.wanted > 0, isEager { announceDemand() }
-                scheduleDemandRenewal()
+                if interest.wanted > 0, notifiesOwnersNow { announceWaitingWorkersToOwners() }
+                scheduleNextWaitingWorkerAnnouncement()
             }
         } onCancel: { [self] in
             node.scheduler.execute { self.onLoop { if $0.isCurrent(poll) { $0.wakeWorker(poll.worker) } } }
         }
     }
 
-    /// Handles a connection that closed during a poll. The worker keeps its leases if it polls any node within
-    /// `Limits.workerReconnectGracePeriod`.
-    func handleDisconnect(_ poll: Poll, _ held: [WorkerLease], after leaseDuration: Duration) {
+    /// Records that a worker's connection closed during a poll, and notifies the owners of its leases. The worker keeps
+    /// the leases if it polls any node within `Limits.workerReconnectGracePeriod`.
+    func recordDisconnect(during poll: Poll, heldLeases held: [WorkerLease], leaseDuration: Duration) {
         guard isCurrent(poll), !held.isEmpty else { return }
         disconnected.set(poll.worker, to: (held, node.now + leaseDuration), at: node.now)
-        reportDisconnect(poll.worker, held)
+        reportDisconnect(ofWorker: poll.worker, heldLeases: held)
     }
 
-    private func reportDisconnect(_ worker: NodeName, _ held: [WorkerLease]) {
+    private func reportDisconnect(ofWorker worker: NodeName, heldLeases held: [WorkerLease]) {
         guard let view = node.view else { return }
         let owners = Dictionary(grouping: held) { view.ledger($0.attempt.ledger)?.primary.name }
         for (name, held) in owners.sorted(by: { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }) {
@@ -139,8 +141,9 @@ actor WorkerRequests {
                 worker: worker, leaseMilliseconds: UInt32(Limits.workerReconnectGracePeriod.milliseconds), held: held,
                 isDisconnected: true)
             node.rpc.call(.acquireLeases, request, at: owner, within: Limits.ownerLeaseTimeout) { [node] result in
-                _ = node.valueOrLog(
-                    result, at: .request, "the disconnected worker's tasks are released when their leases expire")
+                _ = node.valueOrLogError(
+                    result, at: .request,
+                    effect: "the disconnected worker's tasks are released when their leases expire")
             }
         }
     }
@@ -148,18 +151,18 @@ actor WorkerRequests {
     /// Contacts the owners again after a view change, because a new owner knows the leases but not which workers are
     /// connected or have disconnected.
     func handleViewInstalled() {
-        updateOfferBooks()
+        applyCurrentViewToOfferBooks()
         for worker in polls.keys.sorted() { wakeWorker(worker, needsOwnerContact: true) }
         for (worker, entry) in disconnected.unexpiredEntries(at: node.now) where entry.until > node.now {
-            reportDisconnect(worker, entry.held)
+            reportDisconnect(ofWorker: worker, heldLeases: entry.held)
         }
     }
 
     private func wakeWorker(_ worker: NodeName, needsOwnerContact: Bool = false) {
         if needsOwnerContact {
             polls[worker]?.needsOwnerContact = true
-            // The worker may be between two requests, or its request may end first, so the next request has to contact
-            // the owners.
+            // Clear the cache so that the worker's next request also contacts the owners, in case no poll is active or
+            // the current poll ends first.
             leaseCache.remove(worker)
         }
         guard let continuation = polls[worker]?.continuation else {
@@ -184,27 +187,27 @@ actor WorkerRequests {
 
     // MARK: Demand and wakeups
 
-    private func announceDemand() {
+    private func announceWaitingWorkersToOwners() {
         let interest = interest
         for id in ([node.identity] + node.links.peers.values).sorted() {
             node.rpc.notify(.workerDemand, interest, to: id)
         }
     }
 
-    /// Repeats the demand announcement periodically, because an owner discards the demand when it sends a wakeup, and
-    /// that wakeup may be lost.
-    private func scheduleDemandRenewal() {
+    /// Schedules the next periodic announcement of waiting workers to the task owners. An owner discards an
+    /// announcement when it sends a wakeup, so a lost wakeup would otherwise leave the workers waiting.
+    private func scheduleNextWaitingWorkerAnnouncement() {
         guard demandRenewalTimer == nil, !isStopped, interest.wanted > 0 else { return }
         demandRenewalTimer = node.scheduler.schedule(after: Limits.demandRenewalInterval) { [self] in
             onLoop {
                 $0.demandRenewalTimer = nil
-                if $0.interest.wanted > 0 { $0.announceDemand() }
-                $0.scheduleDemandRenewal()
+                if $0.interest.wanted > 0 { $0.announceWaitingWorkersToOwners() }
+                $0.scheduleNextWaitingWorkerAnnouncement()
             }
         }
     }
 
-    /// The combined demand of all waiting polls.
+    /// The task types, and the total number of tasks, that all waiting polls need.
     private var interest: WorkerInterest {
         var interest = WorkerInterest(taskTypes: [], wanted: 0)
         var types: Set<String> = []
@@ -217,17 +220,18 @@ actor WorkerRequests {
     }
 
     func handleWakeup(_ wakeup: WorkerWakeup, from owner: NodeID) {
-        if !wakeup.taskTypes.isEmpty { recordWakeup(for: Set(wakeup.taskTypes), from: owner.name) }
+        if !wakeup.taskTypes.isEmpty { recordNewTasksNotice(forTaskTypes: Set(wakeup.taskTypes), from: owner.name) }
         for worker in wakeup.workers { wakeWorker(worker, needsOwnerContact: true) }
         guard !wakeup.taskTypes.isEmpty else { return }
-        wakeLongestWaitingWorker(for: Set(wakeup.taskTypes))
-        // The owner discarded the demand with this wakeup, so announce the workers that are still waiting.
+        wakeLongestWaitingWorker(forTaskTypes: Set(wakeup.taskTypes))
+        // The owner discarded this node's announcement when it sent the wakeup, so announce the workers that are still
+        // waiting.
         let remainder = interest
         if remainder.wanted > 0 { node.rpc.notify(.workerDemand, remainder, to: owner) }
     }
 
     /// Wakes the worker that has waited longest for one of these task types.
-    func wakeLongestWaitingWorker(for types: Set<String>) {
+    func wakeLongestWaitingWorker(forTaskTypes types: Set<String>) {
         let first = polls.values.filter { waiting in
             waiting.continuation != nil && waiting.interest.wanted > 0
                 && waiting.interest.taskTypes.contains(where: types.contains)
@@ -235,28 +239,29 @@ actor WorkerRequests {
         if let first { wakeWorker(first.poll.worker) }
     }
 
-    /// Returns whether `held` matches the worker's cached leases, and these were renewed so recently that the owners
-    /// need not be contacted.
+    /// Returns whether `held` equals the worker's cached leases, and those leases were renewed so recently that the
+    /// owners need not be contacted.
     ///
-    /// A worker that polled another node in the meantime may have received more leases there.
-    func hasFreshLeaseCache(_ worker: NodeName, _ held: [WorkerLease]) -> Bool {
+    /// The lists can differ because the worker may have received more leases from another node.
+    func hasFreshLeaseCache(forWorker worker: NodeName, matching held: [WorkerLease]) -> Bool {
         guard let cached = leaseCache.value(of: worker, at: node.now) else { return false }
         return node.now - cached.renewedAt < Limits.leaseCacheTTL && cached.held == Set(held)
     }
 
-    /// Caches the worker's leases, unless an owner's notification has arrived since the owners were last contacted.
-    func cacheLeases(_ poll: Poll, _ held: [WorkerLease], isRenewed: Bool) {
+    /// Caches the worker's leases. Does nothing if the poll is no longer current, or if an owner has sent a
+    /// notification that the poll has not acted on yet.
+    func cacheLeases(for poll: Poll, heldLeases held: [WorkerLease], wereJustRenewed: Bool) {
         guard isCurrent(poll), polls[poll.worker]?.needsOwnerContact == false else { return }
         let now = node.now
         // If the cache entry has expired, the leases have not been renewed since, so mark the new entry as stale.
         let renewedAt =
-            isRenewed ? now : leaseCache.value(of: poll.worker, at: now)?.renewedAt ?? now - Limits.leaseCacheTTL
+            wereJustRenewed ? now : leaseCache.value(of: poll.worker, at: now)?.renewedAt ?? now - Limits.leaseCacheTTL
         leaseCache.set(poll.worker, to: CachedLeases(held: Set(held), renewedAt: renewedAt), at: now)
     }
 
-    /// Removes leases whose outcomes are recorded from the cache, and wakes their workers' polls.
-    func handleFinishedLeases(_ leases: [WorkerLease]) {
-        for lease in leases { leaseCache.update(lease.holder.name) { $0.held.remove(lease) } }
+    /// Removes from the cache the leases whose outcomes have been recorded, and wakes the polls of their workers.
+    func removeFinishedLeases(_ leases: [WorkerLease]) {
+        for lease in leases { leaseCache.modifyValue(of: lease.holder.name) { $0.held.remove(lease) } }
         for lease in leases where polls[lease.holder.name] != nil {
             polls[lease.holder.name]?.finished.insert(lease)
             wakeWorker(lease.holder.name)

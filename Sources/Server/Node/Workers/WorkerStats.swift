@@ -4,7 +4,7 @@ import ApusWire
 
 /// Worker totals for this node's metrics. The values of all nodes add up to the cluster's totals.
 struct WorkerStats: Sendable {
-    /// The number of responsive workers that poll this node. `slots` and `stuck` are summed over these workers.
+    /// The number of responsive workers that poll this node.
     var count = 0
     var slots = 0
     var stuck = 0
@@ -17,7 +17,7 @@ enum WorkerWarnings {
     static func stuckHandlerWarnings(for workers: [WorkerSnapshot]) -> [String] {
         let stuckWorkers = workers.filter { !$0.isUnresponsive && ($0.info.stuck ?? 0) > 0 }
         guard !stuckWorkers.isEmpty else { return [] }
-        let slotSummary = formatList(stuckWorkers) {
+        let slotSummary = formatList(of: stuckWorkers) {
             "\($0.info.stuck ?? 0) of \($0.info.slots ?? $0.limit) slots on \($0.nameAndHost)"
         }
         return [
@@ -30,13 +30,15 @@ enum WorkerWarnings {
         let shared = workers.filter(\.isNameShared)
         guard !shared.isEmpty else { return [] }
         return [
-            "several worker processes use the same name (\(formatList(shared) { "\($0.name)" })), so they lose each other's leases and tasks run "
+            "several worker processes use the same name (\(formatList(of: shared) { "\($0.name)" })), so they lose each other's leases and tasks run "
                 + "twice; give each process a unique name"
         ]
     }
 
-    private static func formatList(_ workers: [WorkerSnapshot], _ text: (WorkerSnapshot) -> String) -> String {
-        let named = workers.sorted { $0.name < $1.name }.prefix(Limits.workersPerWarning).map(text).joined(
+    private static func formatList(
+        of workers: [WorkerSnapshot], describingEachWith describeWorker: (WorkerSnapshot) -> String
+    ) -> String {
+        let named = workers.sorted { $0.name < $1.name }.prefix(Limits.workersPerWarning).map(describeWorker).joined(
             separator: ", ")
         let remainder = workers.count - Limits.workersPerWarning
         return remainder > 0 ? "\(named) and \(remainder) more" : named

@@ -16,8 +16,8 @@ struct WorkerTypes: Hashable, Sendable {
         var isDeclared = false
     }
 
-    private(set) var entries: [String: Entry] = [:]  // Bound: twice `Limits.workerTypes`.
-    /// How often a worker's type was rejected because of the type limit.
+    private(set) var entries: [String: Entry] = [:]  // Bound: at most twice `Limits.workerTypes` entries.
+    /// The number of times that a worker's task type was rejected because of `Limits.workerTypes`.
     private(set) var rejectedCount: UInt64 = 0
 
     var served: Set<String> { Set(entries.values.lazy.filter { !$0.isDeleted }.map(\.name)) }
@@ -25,20 +25,20 @@ struct WorkerTypes: Hashable, Sendable {
     var all: [Entry] { entries.values.sorted { $0.name < $1.name } }
 
     /// Returns when the type was declared, or nil if the type is unknown or a worker has served it.
-    func declarationTime(of name: String) -> Timestamp? {
+    func declarationTime(ofType name: String) -> Timestamp? {
         entries[name].flatMap { $0.isDeclared && !$0.isDeleted ? $0.at : nil }
     }
 
-    /// Adds the unknown types among `names` as declared types.
+    /// Declares those of `typeNames` that are not yet known.
     ///
     /// - Returns: the new entries, and the types that were rejected because of the type limit.
-    mutating func declare(_ names: [String], at now: Timestamp) -> (added: [Entry], refused: [String]) {
-        let unknown = Set(names).filter { entries[$0]?.isDeleted ?? true }.sorted()
+    mutating func declareTypes(_ typeNames: [String], at now: Timestamp) -> (added: [Entry], refused: [String]) {
+        let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.sorted()
         let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small, non-negative counts.
         let updates = unknown.prefix(capacity).map {
-            Entry(name: $0, at: nextTimestamp(for: $0, now), isDeleted: false, isDeclared: true)
+            Entry(name: $0, at: nextTimestamp(forType: $0, now: now), isDeleted: false, isDeclared: true)
         }
-        return (merge(updates), Array(unknown.dropFirst(capacity)))
+        return (mergeReturningChanges(updates), Array(unknown.dropFirst(capacity)))
     }
 
     /// Records that a worker serves these types. Known types are never rejected.
@@ -46,41 +46,46 @@ struct WorkerTypes: Hashable, Sendable {
     /// - Parameter age: the age after which the timestamp of a known type is renewed. Nil means never.
     /// - Returns: the new or changed entries, and the types that were rejected because of the type limit.
     mutating func markServed(
-        _ names: [String], at now: Timestamp, renewingAfter age: Duration?
+        _ typeNames: [String], at now: Timestamp, renewingAfter age: Duration?
     ) -> (added: [Entry], refused: [String]) {
-        let unknown = Set(names).filter { entries[$0]?.isDeleted ?? true }.sorted()
+        let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.sorted()
         let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small, non-negative counts.
-        let old = Set(names).filter { name in
+        let old = Set(typeNames).filter { name in
             guard let entry = entries[name], !entry.isDeleted else { return false }
             return entry.isDeclared || age.map { now - entry.at > $0 } ?? false
         }
         let updates = unknown.prefix(capacity) + old.sorted()
         let overflow = Array(unknown.dropFirst(capacity))
         rejectedCount += UInt64(overflow.count)  // Holds: a 64-bit count cannot overflow.
-        return (merge(updates.map { Entry(name: $0, at: nextTimestamp(for: $0, now), isDeleted: false) }), overflow)
+        return (
+            mergeReturningChanges(
+                updates.map { Entry(name: $0, at: nextTimestamp(forType: $0, now: now), isDeleted: false) }), overflow
+        )
     }
 
     /// Returns the types that no worker has served for longer than `age`, in ascending order.
-    func idleTypes(for age: Duration, at now: Timestamp) -> [String] {
+    func typesIdle(longerThan age: Duration, at now: Timestamp) -> [String] {
         entries.values.filter { !$0.isDeleted && now - $0.at > age }.map(\.name).sorted()
     }
 
     /// Replaces a type with a tombstone and returns the tombstone. Returns nil if the type is unknown or already
     /// deleted.
-    mutating func delete(_ name: String, at now: Timestamp) -> Entry? {
+    mutating func deleteType(named name: String, at now: Timestamp) -> Entry? {
         guard let known = entries[name], !known.isDeleted else { return nil }
-        return merge([Entry(name: name, at: nextTimestamp(for: name, now), isDeleted: true)]).first
+        return mergeReturningChanges([Entry(name: name, at: nextTimestamp(forType: name, now: now), isDeleted: true)])
+            .first
     }
 
     /// Returns a timestamp later than that of the type's existing entry, even if the node that wrote that entry had a
     /// faster clock.
-    private func nextTimestamp(for name: String, _ now: Timestamp) -> Timestamp {
+    private func nextTimestamp(forType name: String, now: Timestamp) -> Timestamp {
         max(now, entries[name].map { $0.at + .milliseconds(1) } ?? now)  // Holds: timestamp arithmetic saturates.
     }
 
-    /// Merges entries, keeping the later entry for each type. Returns the entries that changed this node's state.
-    mutating func merge(_ others: [Entry]) -> [Entry] {
-        let updates = others.filter { other in
+    /// Merges entries, keeping the entry with the later timestamp for each type. Returns the entries that were new or
+    /// newer than the existing ones.
+    mutating func mergeReturningChanges(_ incomingEntries: [Entry]) -> [Entry] {
+        let updates = incomingEntries.filter { other in
             guard let known = entries[other.name] else { return true }
             return (known.at, known.isDeleted ? 1 : 0) < (other.at, other.isDeleted ? 1 : 0)
         }
@@ -94,7 +99,7 @@ struct WorkerTypes: Hashable, Sendable {
     }
 }
 
-// The file format: one line per type, with its state, its timestamp in milliseconds and its name.
+// The format of the file `task-types`: one line per type, with its state, its timestamp in milliseconds and its name.
 extension WorkerTypes {
     var fileBytes: [UInt8] {
         let lines = all.map { entry in
@@ -104,8 +109,9 @@ extension WorkerTypes {
         return Array(lines.joined().utf8)
     }
 
-    /// Parses the file, skipping malformed lines. Skipping is safe because workers list their types in every request.
-    init(_ bytes: [UInt8]) {
+    /// Parses the file `task-types`, skipping malformed lines. Skipping is safe because workers list their types in
+    /// every request.
+    init(fileBytes bytes: [UInt8]) {
         for line in bytes.split(separator: UInt8(ascii: "\n")) {
             let fields = line.split(separator: UInt8(ascii: " "), maxSplits: 2)
             guard fields.count == 3,
@@ -115,7 +121,7 @@ extension WorkerTypes {
             let isDeleted = fields[0].elementsEqual("forgotten".utf8)
             let isDeclared = fields[0].elementsEqual("declared".utf8)
             guard isDeleted || isDeclared || fields[0].elementsEqual("served".utf8) else { continue }
-            _ = merge([Entry(name: name, at: time, isDeleted: isDeleted, isDeclared: isDeclared)])
+            _ = mergeReturningChanges([Entry(name: name, at: time, isDeleted: isDeleted, isDeclared: isDeclared)])
         }
     }
 }

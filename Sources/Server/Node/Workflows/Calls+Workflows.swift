@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-/// A request for the task IDs of the grouped workflow steps that have these refs.
+/// A request for the task IDs of workflow steps that belong to a group. `refs` lists the names of the steps.
 struct GroupedStepsRequest: Hashable, Sendable {
     var workflow: TaskID
     var refs: [String]
@@ -14,21 +14,24 @@ struct ParentPageRequest: Hashable, Sendable {
     var cursor: TaskID?
 }
 
-// RPCs about workflows. A nil reply means that the node does not own the workflow, or may not report on it yet.
+// RPCs about workflows. A nil reply means that the node does not own the workflow, or cannot confirm that it is still
+// the owner.
 extension Call {
     static var groupedSteps: Call<GroupedStepsRequest, [TaskID?]?> {
         .init(.groupedSteps, from: .members, .groupedStepsRequest, .groupedSteps, by: \.queue) { queue, request, _ in
-            queue.isAuthoritative ? queue.owner.groupStepIDs(forRefs: request.refs, inWorkflow: request.workflow) : nil
+            queue.isAuthoritative
+                ? queue.owner.idsOfGroupedSteps(withRefs: request.refs, inWorkflow: request.workflow) : nil
         }
     }
 
     static var pagedParents: Call<ParentPageRequest, ParentPage?> {
         .init(.pagedParents, from: .members, .parentPageRequest, .parentPage, by: \.queue) { queue, request, _ in
-            queue.isAuthoritative ? queue.owner.pagedParents(of: request.task, after: request.cursor) : nil
+            queue.isAuthoritative ? queue.owner.parentPage(of: request.task, after: request.cursor) : nil
         }
     }
 
-    /// Returns the progress of workflows, omitting those that the node does not own or may not report on yet.
+    /// Returns the progress of workflows, omitting those that the node does not own or cannot confirm that it still
+    /// owns.
     static var workflowProgress: Call<[TaskID], [WorkflowProgress]> {
         .init(.workflowProgress, from: .members, .workflowIDs, .workflowProgressList, deferredBy: \.queue) {
             queue, ids, _, reply in
@@ -73,10 +76,10 @@ extension Codec {
 
     static var parentPage: Codec<ParentPage?> { .init({ $0.writeParentPage($1) }, { try $0.readParentPage() }) }
     static var workflowIDs: Codec<[TaskID]> {
-        .array(of: .taskID, upTo: Limits.workflowsPerProgressRequest, "workflows")
+        .array(of: .taskID, upTo: Limits.workflowsPerProgressRequest, fieldName: "workflows")
     }
     static var workflowProgressList: Codec<[WorkflowProgress]> {
-        .array(of: .workflowProgress, upTo: Limits.workflowsPerProgressRequest, "workflows")
+        .array(of: .workflowProgress, upTo: Limits.workflowsPerProgressRequest, fieldName: "workflows")
     }
 
     static var workflowProgress: Codec<WorkflowProgress> {
@@ -124,6 +127,6 @@ extension Limits {
 }
 
 extension Bound {
-    /// The maximum count and size of the refs in one request.
+    /// The maximum count and total size of the step names (refs) in one request.
     static let refs = Bound(count: Limits.workflowTasks, bytes: 1 << 20)
 }

@@ -20,12 +20,14 @@ struct ChildTaskSubmitter: Sendable {
     private func addChildTasks(
         _ tasks: [ChildTask], to workflow: TaskID, by parentAttempt: Assignment
     ) async throws(HandlerError) -> [TaskID] {
-        // Retry, because another request may add the same refs concurrently, or a new owner may lack uncommitted steps
-        // that the previous owner reported.
+        // Retry, because another request may add steps with the same names concurrently, or a new owner may lack
+        // uncommitted steps that the previous owner reported.
         for _ in 0..<4 {
-            let known = try await existingStepIDs(for: tasks, in: workflow)
-            let missing = tasks.filter { isNotYetAdded($0, known) }
-            let steps = missing.map { makeStep(for: $0, among: tasks, missing, known, by: parentAttempt) }
+            let known = try await existingStepIDs(for: tasks, inWorkflow: workflow)
+            let missing = tasks.filter { isNotYetAdded($0, existingStepIDs: known) }
+            let steps = missing.map {
+                makeStep(for: $0, among: tasks, tasksToAdd: missing, existingStepIDs: known, addedBy: parentAttempt)
+            }
             let draft = WorkflowDraft(steps: steps)
             if let violation = draft.limitViolation {
                 throw HandlerError(type: "added_tasks_refused", message: violation, isRetryable: false)
@@ -34,13 +36,13 @@ struct ChildTaskSubmitter: Sendable {
             // confirms their commit.
             let outcome: WorkflowExtensionOutcome
             do { outcome = try await workflowService.extendWorkflow(workflow, with: draft) } catch {
-                throw Self.handlerError(for: error, workflow)
+                throw Self.handlerError(for: error, workflowID: workflow)
             }
             switch outcome {
             case .accepted(let ids):
                 let added = Dictionary(zip(missing.map(\.ref), ids), uniquingKeysWith: { first, _ in first })
                 if missing.count < tasks.count {
-                    let settled = try await existingStepIDs(for: tasks, in: workflow)
+                    let settled = try await existingStepIDs(for: tasks, inWorkflow: workflow)
                     guard tasks.allSatisfy({ settled[$0.ref] == added[$0.ref] ?? known[$0.ref] }) else { continue }
                 }
                 return tasks.compactMap { added[$0.ref] ?? known[$0.ref] }
@@ -57,7 +59,7 @@ struct ChildTaskSubmitter: Sendable {
                     type: "unknown_task_type",
                     message: "no node has a handler for \(types.joined(separator: ", "))"
                         + (nearest.map { "; did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
-            case .closed: throw Self.workflowClosedError(workflow)
+            case .closed: throw Self.workflowClosedError(workflowID: workflow)
             case .tooLarge:
                 throw HandlerError(
                     type: "added_tasks_refused", message: WorkflowDraft.sizeLimitMessage, isRetryable: false)
@@ -66,13 +68,14 @@ struct ChildTaskSubmitter: Sendable {
         throw Self.workflowUnavailableError("too many other requests are adding tasks to workflow \(workflow)")
     }
 
-    private func isNotYetAdded(_ task: ChildTask, _ known: [String: TaskID]) -> Bool {
+    private func isNotYetAdded(_ task: ChildTask, existingStepIDs known: [String: TaskID]) -> Bool {
         return known[task.ref] == nil
     }
 
     private func makeStep(
-        for task: ChildTask, among all: [ChildTask], _ missing: [ChildTask], _ known: [String: TaskID],
-        by parentAttempt: Assignment
+        for task: ChildTask, among requestedTasks: [ChildTask], tasksToAdd missing: [ChildTask],
+        existingStepIDs known: [String: TaskID],
+        addedBy parentAttempt: Assignment
     ) -> WorkflowDraft.Step {
         let spec = parentAttempt.spec
         var taskSpec = TaskSpec(
@@ -82,27 +85,29 @@ struct ChildTaskSubmitter: Sendable {
         taskSpec.addedBy = parentAttempt.id
         taskSpec.group = task.group
         taskSpec.join = task.afterGroup.map { TaskSpec.Join(group: $0, onFailure: .fail) }
-        let parents = task.dependsOn.map { all[$0].ref }
+        let parents = task.dependsOn.map { requestedTasks[$0].ref }
         taskSpec.dependencies.parents = parents.compactMap { known[$0] }
         return WorkflowDraft.Step(
             ref: task.ref, spec: taskSpec,
             parents: parents.compactMap { ref in missing.firstIndex { $0.ref == ref } })
     }
 
-    private func existingStepIDs(for tasks: [ChildTask], in id: TaskID) async throws(HandlerError) -> [String: TaskID] {
-        do { return try await workflowService.stepIDs(tasks.map(\.ref), of: id) } catch {
-            throw Self.handlerError(for: error, id)
+    private func existingStepIDs(for tasks: [ChildTask], inWorkflow id: TaskID) async throws(HandlerError) -> [String:
+        TaskID]
+    {
+        do { return try await workflowService.stepIDsByRef(includingRefs: tasks.map(\.ref), inWorkflow: id) } catch {
+            throw Self.handlerError(for: error, workflowID: id)
         }
     }
 
-    private static func handlerError(for error: TaskLookupError, _ id: TaskID) -> HandlerError {
+    private static func handlerError(for error: TaskLookupError, workflowID id: TaskID) -> HandlerError {
         switch error {
-        case .archived, .expired, .unknown: workflowClosedError(id)
+        case .archived, .expired, .unknown: workflowClosedError(workflowID: id)
         case .unavailable(let reason), .unconfirmed(let reason): workflowUnavailableError(reason)
         }
     }
 
-    private static func workflowClosedError(_ id: TaskID) -> HandlerError {
+    private static func workflowClosedError(workflowID id: TaskID) -> HandlerError {
         HandlerError(
             type: "workflow_over",
             message: "cannot add tasks to workflow \(id), because it is failing, was cancelled or has finished",

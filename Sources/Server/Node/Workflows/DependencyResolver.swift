@@ -12,7 +12,7 @@ struct DependencyResolver: Sendable {
     private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node) }
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
 
-    /// Looks up the state of each parent, which must be distinct.
+    /// Looks up the state of tasks that other tasks depend on. `parents` must not contain duplicates.
     ///
     /// First sends a batched request to the owner of the ledger that each ID refers to. These owners later notify this
     /// node when unfinished parents finish. Parents that are not found there are searched for on all nodes and in the
@@ -73,7 +73,7 @@ struct DependencyResolver: Sendable {
             ParentOutcome(task.status, result: task.inlineOrDetachedResult, failure: task.failure).map { .finished($0) }
                 ?? .unfinished
         case .archived(let document):
-            ArchivedTask(document)?.outcome.map { .finished($0) }
+            ArchivedTask(document: document)?.outcome.map { .finished($0) }
                 ?? .unavailable("the record of task \(id) in Redis is corrupt")
         case .expired: .finished(ParentOutcome(end: .lost))
         case .unknown: .unknown
@@ -82,19 +82,21 @@ struct DependencyResolver: Sendable {
     }
 
     /// Verifies that the dependencies of each spec exist, and creates a task for each signal that a spec waits for.
-    /// - Parameter isWanted: returns whether the spec at an index can still be accepted. No signal tasks are created
-    ///   for other specs.
+    /// - Parameter isSpecAcceptableAtIndex: returns false for a spec that has already been rejected. No signal tasks
+    ///   are created for such a spec.
     /// - Returns: the rejections, by index of the spec.
     func resolveDependencies(
-        of specs: inout [TaskSpec], where isWanted: (Int) -> Bool = { _ in true }
+        of specs: inout [TaskSpec], where isSpecAcceptableAtIndex: (Int) -> Bool = { _ in true }
     ) async -> [Int: SubmissionRejection] {
         var rejections = await dependencyRejections(for: specs)
-        let waiting = specs.indices.filter { rejections[$0] == nil && !specs[$0].signals.isEmpty && isWanted($0) }
+        let waiting = specs.indices.filter {
+            rejections[$0] == nil && !specs[$0].signals.isEmpty && isSpecAcceptableAtIndex($0)
+        }
         guard !waiting.isEmpty else { return rejections }
         let wanted = waiting.flatMap { index in
             // The expiry of an externally completed task has not started yet, so it does not limit the signal.
             let time = specs[index].isExternalWait ? nil : specs[index].expiry
-            return specs[index].signals.map { TaskSpec.signalTaskSpec(named: $0.name, awaitedFor: time) }
+            return specs[index].signals.map { TaskSpec.signalTaskSpec(named: $0.name, waitMilliseconds: time) }
         }
         var found = await submitSignalTasks(wanted)[...]
         for index in waiting {
@@ -107,7 +109,7 @@ struct DependencyResolver: Sendable {
                 case .rejected(let rejection): rejections[index] = rejection
                 }
             }
-            if rejections[index] == nil { specs[index].resolveSignals(ids) }
+            if rejections[index] == nil { specs[index].resolveSignals(toTasks: ids) }
         }
         return rejections
     }
@@ -121,8 +123,8 @@ struct DependencyResolver: Sendable {
         return rejections.min { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
-    /// Submits the tasks that represent signals. Resubmitting a signal is harmless, so an unconfirmed submission is
-    /// reported as unavailable.
+    /// Submits the tasks that represent signals. An unconfirmed submission is reported as unavailable, so that the
+    /// caller retries; submitting the same signal twice is harmless.
     func submitSignalTasks(_ signals: [TaskSpec]) async -> [SubmissionOutcome] {
         await keyRouter.submitKeyed(signals).map { outcome in
             guard case .rejected(.unconfirmed) = outcome else { return outcome }
@@ -174,7 +176,8 @@ struct DependencyResolver: Sendable {
         }
         var suspension = suspension
         let named = suspension.awaited.enumerated().compactMap { index, awaited in awaited.signal.map { (index, $0) } }
-        let signals = named.map { [delay = suspension.delay] in TaskSpec.signalTaskSpec(named: $0.1, awaitedFor: delay)
+        let signals = named.map { [delay = suspension.delay] in
+            TaskSpec.signalTaskSpec(named: $0.1, waitMilliseconds: delay)
         }
         for ((index, _), outcome) in zip(named, signals.isEmpty ? [] : await submitSignalTasks(signals)) {
             guard case .accepted(let task) = outcome else { return nil }
@@ -195,6 +198,6 @@ enum ParentLookup: Sendable, Hashable {
 }
 
 extension Limits {
-    /// The maximum number of parents that are searched for concurrently on all nodes.
+    /// The maximum number of dependencies that a node searches for concurrently across the cluster.
     static let concurrentParentLookups = 32
 }

@@ -17,20 +17,22 @@ struct NodeWorkflowService: WorkflowService {
     private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
     private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
 
-    func extendWorkflow(_ id: TaskID, with more: WorkflowDraft) async throws(TaskLookupError)
+    func extendWorkflow(_ id: TaskID, with additionalSteps: WorkflowDraft) async throws(TaskLookupError)
         -> WorkflowExtensionOutcome
     {
-        let known = await typeService.submittableTypes(including: more.taskTypes)
-        let unknown = more.taskTypes.subtracting(known).sorted()
+        let known = await typeService.submittableTypes(including: additionalSteps.taskTypes)
+        let unknown = additionalSteps.taskTypes.subtracting(known).sorted()
         if let first = unknown.first {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }
-        if more.hasCallbacks, !node.configuration.signsCallbacks { return .rejected(.callbackUnsigned, step: nil) }
-        if more.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
+        if additionalSteps.hasCallbacks, !node.configuration.signsCallbacks {
+            return .rejected(.callbackUnsigned, step: nil)
+        }
+        if additionalSteps.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
             return .rejected(rejection, step: nil)
         }
-        var more = more
-        if let (step, rejection) = await dependencyResolver.resolveDependencies(of: &more) {
+        var additionalSteps = additionalSteps
+        if let (step, rejection) = await dependencyResolver.resolveDependencies(of: &additionalSteps) {
             return .rejected(rejection, step: step)
         }
         let owner: NodeName
@@ -42,13 +44,15 @@ struct NodeWorkflowService: WorkflowService {
         }
         let view = node.view
         let ledgers = view?.ledgers.filter { $0.primary.name == owner } ?? []
-        // A restored or adopted workflow is not in the ledger that its id names.
+        // Fall back to the owner's first ledger, because a restored or adopted workflow is not in the ledger that its
+        // ID refers to.
         guard let ledger = (ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag } ?? ledgers.first)?.id else {
             throw .unavailable("the workflow is moving to another node; try again")
         }
-        let ids = await components.queue.makeIDs(for: ledger, count: more.steps.count)
-        var request = WorkflowExtensionRequest(workflow: id, ids: ids, specs: more.specs(of: id, ids: ids))
-        request.isLastPart = more.isLastPart
+        let ids = await components.queue.makeTaskIDs(for: ledger, count: additionalSteps.steps.count)
+        var request = WorkflowExtensionRequest(
+            workflow: id, ids: ids, specs: additionalSteps.stepSpecs(inWorkflow: id, stepIDs: ids))
+        request.isLastPart = additionalSteps.isLastPart
         switch await node.rpc.call(.extendWorkflow, request, at: owner, within: .seconds(5)) {
         case .success(.done): return .accepted(ids)
         case .success(.unknown): throw .unavailable("the workflow is moving to another node; try again")
@@ -57,7 +61,9 @@ struct NodeWorkflowService: WorkflowService {
         case .success(.tooLarge): return .tooLarge
         case .success(.full):
             return .rejected(
-                .full(retryAfter: await components.queue.secondsUntilCapacity(for: more.steps.map(\.spec))), step: nil)
+                .full(
+                    retryAfter: await components.queue.secondsUntilCapacityIsAvailable(
+                        for: additionalSteps.steps.map(\.spec))), step: nil)
         case .failure(let error) where error.mayHaveArrived:
             throw .unconfirmed("the workflow's owner, \(owner), did not respond in time; the tasks may have been added")
         case .failure(let error):
@@ -79,17 +85,18 @@ struct NodeWorkflowService: WorkflowService {
         }
     }
 
-    func groupStepIDs(forRefs refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
+    func idsOfGroupedSteps(named refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
         TaskID]
     {
         var found: [String: TaskID] = [:]
         for part in refs.filter({ $0.utf8.count <= Limits.nameBytes }).splitIntoBatches(
-            within: .refs, cost: \.utf8.count)
+            within: .refs, byteSize: \.utf8.count)
         {
             let (ids, _, _) = try await finder.queryOwner(of: workflow) { _, owner in
                 let request = GroupedStepsRequest(workflow: workflow, refs: Array(part))
                 let response = await node.rpc.call(.groupedSteps, request, at: owner, within: .seconds(2))
-                return node.valueOrLog(response, at: .request, "the request to the workflow's owner will be retried")
+                return node.valueOrLogError(
+                    response, at: .request, effect: "the request to the workflow's owner will be retried")
                     ?? nil
             }
             for (ref, id) in zip(part, ids) { found[ref] = id }
@@ -109,8 +116,8 @@ struct NodeWorkflowService: WorkflowService {
 
             let request = ParentPageRequest(task: task, cursor: cursor)
             let response = await node.rpc.call(.pagedParents, request, at: owner, within: .seconds(2))
-            let reported: ParentPage?? = node.valueOrLog(
-                response, at: .request, "the request to the workflow's owner will be retried")
+            let reported: ParentPage?? = node.valueOrLogError(
+                response, at: .request, effect: "the request to the workflow's owner will be retried")
             if case .some(nil) = reported, workflow.status.isFinal { return .some(nil) }
             guard case .some(.some(let page)) = reported else { return nil }
             return .some(page)
@@ -121,9 +128,9 @@ struct NodeWorkflowService: WorkflowService {
 
     private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
         guard task.spec.isWorkflow else { return [] }
-        return node.valueOrLog(
+        return node.valueOrLogError(
             await node.rpc.call(.workflow, task.id, at: owner, within: .seconds(2)), at: .request,
-            "the request to the workflow's owner will be retried") ?? nil
+            effect: "the request to the workflow's owner will be retried") ?? nil
     }
 
     func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress] {
@@ -154,8 +161,8 @@ struct NodeWorkflowService: WorkflowService {
             let part = Array(ids[start...].prefix(Limits.workflowsPerProgressRequest))
             let response = await node.rpc.call(.workflowProgress, part, at: owner, within: .seconds(2))
             guard
-                let reported = node.valueOrLog(
-                    response, at: .request, "the workflow list omits the step details of some workflows")
+                let reported = node.valueOrLogError(
+                    response, at: .request, effect: "the workflow list omits the step details of some workflows")
             else {
                 break
             }

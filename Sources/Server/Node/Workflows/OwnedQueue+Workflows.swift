@@ -10,12 +10,14 @@ extension OwnedQueue {
     func advanceWorkflows() {
         guard owner.hasDirtyWorkflows else { return }
         owner.advanceWorkflows(
-            at: node.now, timestamp: node.timestamp, microseconds: node.scheduler.microsecondsSince1970)
+            at: node.now, timestamp: node.timestamp, microsecondsSince1970: node.scheduler.microsecondsSince1970)
     }
 
-    /// Cancels the workflow that an ended task was waiting for. A nested workflow normally notices that end itself; this covers
-    /// an owner of Apus 1.2, and a workflow that a client has retried directly.
-    func cancelWorkflow(of task: TaskRecord) {
+    /// Cancels the nested workflow that a finished task was still waiting for.
+    ///
+    /// A nested workflow normally detects by itself that its parent task has finished. This function covers two
+    /// exceptions: the workflow's owner runs Apus 1.2, or a client has retried the workflow directly.
+    func cancelNestedWorkflow(awaitedBy task: TaskRecord) {
         guard let inner = task.awaited.last, inner.isOpen else { return }
         let service = NodeTaskService(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
@@ -38,21 +40,23 @@ extension OwnedQueue {
     }
 
     /// Returns a workflow's records without payloads, results, histories and uncommitted outcomes. Returns nil if this
-    /// node does not own the workflow or is not authoritative.
+    /// node does not own the workflow, or cannot confirm that it is still the owner.
     func workflowRecords(_ id: TaskID) -> [TaskRecord]? {
-        guard isAuthoritative, let records = owner.workflowRecords(id) else { return nil }
-        return Self.trimmedToFit(records.map(visibleRecord))
+        guard isAuthoritative, let records = owner.workflowRecords(forRoot: id) else { return nil }
+        return Self.trimmedToFitInMessage(records.map(recordVisibleToClients))
     }
 
-    /// Computes the progress of workflows in steps. Each step either analyzes workflows until it has seen
-    /// `Limits.workflowTasks` tasks, or determines why one lane waits.
+    /// Computes the progress of workflows and passes it to `reply`. The work is split into short steps on the event
+    /// loop. Each step either analyzes about `Limits.workflowTasks` tasks, or determines why the ready tasks of one
+    /// queue and task type are waiting.
     func workflowProgress(of ids: [TaskID], _ reply: @escaping @Sendable ([WorkflowProgress]?) -> Void) {
         var remaining = ids[...]
         var analyses: [WorkflowAnalysis] = []
         var causes: [WorkflowAnalysis.Lane: WaitCause] = [:]
         var unexplained: [TaskRecord] = []
-        node.steps.run { [self] in
-            // Explain only one lane per step, because the owner counts the tasks ahead of it, which may be many.
+        node.steps.runUntilTrue { [self] in
+            // Explain only one pair of queue and task type per step, because the explanation counts the tasks ahead,
+            // which may be many.
             while let task = unexplained.popLast() {
                 guard causes[WorkflowAnalysis.Lane(task)] == nil else { continue }
                 causes[WorkflowAnalysis.Lane(task)] = owner.waitCause(of: task, at: node.now)
@@ -61,23 +65,25 @@ extension OwnedQueue {
             guard remaining.isEmpty else {
                 var seen = 0
                 while seen < Limits.workflowTasks, let id = remaining.popFirst() {
-                    guard isAuthoritative, let records = owner.workflowRecords(id), let root = records.first else {
+                    guard isAuthoritative, let records = owner.workflowRecords(forRoot: id), let root = records.first
+                    else {
                         continue
                     }
-                    let analysis = WorkflowAnalysis(visibleRecord(root), tasks: records.dropFirst().map(visibleRecord))
+                    let analysis = WorkflowAnalysis(
+                        recordVisibleToClients(root), tasks: records.dropFirst().map(recordVisibleToClients))
                     analyses.append(analysis)
                     unexplained += analysis.ready
                     seen += records.count
                 }
                 return false
             }
-            reply(analyses.map { $0.progress(causes, at: node.now, timestamp: node.timestamp) })
+            reply(analyses.map { $0.workflowProgress(waitCauses: causes, at: node.now, timestamp: node.timestamp) })
             return true
         }
     }
 
     /// Returns the records with as much detail as fits in a message or a registry document.
-    private static func trimmedToFit(_ records: [TaskRecord]) -> [TaskRecord] {
+    private static func trimmedToFitInMessage(_ records: [TaskRecord]) -> [TaskRecord] {
         let summaries = records.map(\.summary)
         return summaries.reduce(0) { $0 + $1.cost } > Limits.frameBytes / 2 ? records.map(\.graphSummary) : summaries
     }
@@ -85,21 +91,26 @@ extension OwnedQueue {
     /// Returns the snapshot of a finished workflow to store in the registry, or nil if this node does not own the
     /// workflow.
     func snapshot(ofWorkflow id: TaskID) -> WorkflowSnapshot? {
-        owner.workflowRecords(id).flatMap { records in
+        owner.workflowRecords(forRoot: id).flatMap { records in
             WorkflowSnapshot(
-                Self.trimmedToFit(records), owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
+                Self.trimmedToFitInMessage(records), owner: node.name, in: view, at: node.now, timestamp: node.timestamp
+            )
         }
     }
 
-    /// Adds tasks to a workflow. The reply is nil if it is unknown whether they were committed.
-    func extendWorkflow(_ wanted: WorkflowExtensionRequest, _ reply: @escaping @Sendable (ExtensionDecision?) -> Void) {
+    /// Adds tasks to a workflow, and replies once they are committed or rejected. The reply is nil if the commit cannot
+    /// be confirmed.
+    func extendWorkflow(
+        _ extensionRequest: WorkflowExtensionRequest, _ reply: @escaping @Sendable (ExtensionDecision?) -> Void
+    ) {
         guard isAuthoritative, !isDraining else { return reply(.unknown) }
         let number = commits.nextRequestNumber()
         let decision = owner.extendWorkflow(
-            wanted.workflow, wanted.specs, ids: wanted.ids, isLastPart: wanted.isLastPart, request: number,
+            extensionRequest.workflow, withSteps: extensionRequest.specs, ids: extensionRequest.ids,
+            isLastPart: extensionRequest.isLastPart, requestID: number,
             at: node.now, timestamp: node.timestamp)
         guard decision == .done else { return reply(decision) }
-        whenCommitted(number) { reply($0 ? .done : nil) }
+        whenCommitted(requestNumber: number) { reply($0 ? .done : nil) }
         scheduleTurn()
     }
 
@@ -107,8 +118,8 @@ extension OwnedQueue {
     func submit(_ draft: WorkflowDraft) async -> Result<[AcceptedTask], OwnerRejection> {
         await withCheckedContinuation { continuation in
             guard let home = owner.home else { return continuation.resume(returning: .failure(.notAnOwner)) }
-            let ids = makeIDs(for: home, count: draft.steps.count + 1)
-            acceptTasks(draft.specs(ids: ids), ids: ids) { continuation.resume(returning: $0) }
+            let ids = makeTaskIDs(for: home, count: draft.steps.count + 1)
+            acceptTasks(draft.rootAndStepSpecs(ids: ids), ids: ids) { continuation.resume(returning: $0) }
         }
     }
 }

@@ -17,24 +17,27 @@ final class ParentTracker: @unchecked Sendable {
     /// Returns whether another node waits for this task to finish.
     func isWatched(_ id: TaskID) -> Bool { watchers.isWatched(id) }
 
-    /// Removes the watchers of all other ledgers, and deallocates them off the event loop.
-    func retainWatchers(of ledgers: [LedgerID]) {
-        if let removed = watchers.retainWatchers(ofLedgers: ledgers) { node.platform.discard(DeferredRelease(removed)) }
+    /// Removes the watchers of all ledgers except `ledgers`, and deallocates the removed entries off the event loop.
+    func removeWatchers(exceptOfLedgers ledgers: [LedgerID]) {
+        if let removed = watchers.takeWatchers(exceptOfLedgers: ledgers) {
+            node.platform.discard(DeferredRelease(removed))
+        }
     }
 
     /// Requests the state of the remote parents that this node's tasks wait for.
-    func queryParents(on queue: isolated OwnedQueue) {
+    func pollRemoteParentTasks(on queue: isolated OwnedQueue) {
         let parents = queue.owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
         guard !parents.isEmpty else { return }
         let resolver = DependencyResolver(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             let found = await resolver.lookUpParents(parents)
-            node.scheduler.execute { queue.onLoop { self.handleParentLookups(found, on: $0) } }
+            node.scheduler.execute { queue.onLoop { self.applyParentLookups(found, on: $0) } }
         }
     }
 
-    /// Finds the tasks that now represent the signals of retried tasks.
-    func resolveSignals(on queue: isolated OwnedQueue) {
+    /// Looks up the task that currently represents each signal that a retried task waits for, creating that task if
+    /// needed.
+    func lookUpSignalsOfRetriedTasks(on queue: isolated OwnedQueue) {
         guard queue.owner.hasSignalLookups, case let lookups = queue.owner.takeSignalLookups(at: node.now),
             !lookups.isEmpty
         else {
@@ -48,18 +51,19 @@ final class ParentTracker: @unchecked Sendable {
             if tasks.contains(nil) { await node.scheduler.sleep(for: Limits.parentNotFoundRetryInterval) }
             node.scheduler.execute {
                 queue.onLoop {
-                    $0.owner.finishSignalLookups(lookups, tasks: tasks)
+                    $0.owner.finishSignalLookups(lookups, resolvedTasks: tasks)
                     $0.scheduleTurn()
                 }
             }
         }
     }
 
-    private func handleParentLookups(_ found: [(parent: TaskID, lookup: ParentLookup)], on queue: isolated OwnedQueue) {
+    private func applyParentLookups(_ found: [(parent: TaskID, lookup: ParentLookup)], on queue: isolated OwnedQueue) {
         for (parent, lookup) in found {
             switch lookup {
-            case .finished(let outcome): queue.owner.handleParentOutcome(parent, outcome, timestamp: node.timestamp)
-            case .unfinished: queue.owner.handleParentFound(parent)
+            case .finished(let outcome):
+                queue.owner.recordOutcomeInChildren(ofParent: parent, outcome: outcome, timestamp: node.timestamp)
+            case .unfinished: queue.owner.resetNotFoundCount(ofParent: parent)
             case .unknown: queue.owner.handleParentNotFound(parent, at: node.now, timestamp: node.timestamp)
             // The parent is queried again later.
             case .unavailable: break
@@ -90,22 +94,25 @@ final class ParentTracker: @unchecked Sendable {
     }
 
     /// Sends the committed outcomes of tasks to the nodes that watch them.
-    func notifyWatchers(of ended: [TaskRecord]) {
+    func notifyWatchers(of finishedTasks: [TaskRecord]) {
         var updates: [NodeName: [ParentUpdate]] = [:]
-        for record in ended {
+        for record in finishedTasks {
             let names = watchers.takeWatchers(of: record.id)
             guard let outcome = record.outcome else { continue }
             for name in names { updates[name, default: []].append(ParentUpdate(parent: record.id, outcome: outcome)) }
         }
         for name in updates.keys.sorted() {
             guard let peer = node.links.peers[name], let all = updates[name] else { continue }
-            node.rpc.notify(.parentsFinished, all, to: peer, within: .parentUpdates, \.outcome.cost)
+            node.rpc.notifyInBatches(
+                .parentsFinished, all, to: peer, batchLimit: .parentUpdates, byteCount: \.outcome.cost)
         }
     }
 
     /// Applies the parent outcomes that another owner sent.
-    func handleParentUpdates(_ updates: [ParentUpdate], on queue: isolated OwnedQueue) {
-        for item in updates { queue.owner.handleParentOutcome(item.parent, item.outcome, timestamp: node.timestamp) }
+    func applyParentOutcomes(_ updates: [ParentUpdate], on queue: isolated OwnedQueue) {
+        for item in updates {
+            queue.owner.recordOutcomeInChildren(ofParent: item.parent, outcome: item.outcome, timestamp: node.timestamp)
+        }
         queue.scheduleTurn()
     }
 }

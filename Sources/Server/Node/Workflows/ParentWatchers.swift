@@ -5,11 +5,12 @@ import ApusPrimitives
 /// Entries are grouped by the parent's ledger, so that a view change can drop a ledger's entries without visiting each
 /// one.
 struct ParentWatchers: Sendable {
-    private var ledgers: [LedgerID: [TaskID: Set<NodeName>]] = [:]  // Bound: `Limits.watchedTasks`.
+    private var ledgers: [LedgerID: [TaskID: Set<NodeName>]] = [:]  // Bound: at most `Limits.watchedTasks` tasks.
 
     func isWatched(_ id: TaskID) -> Bool { !ledgers.isEmpty && ledgers.values.contains { $0[id] != nil } }
 
-    /// Registers a watcher. At the limit, new tasks are not watched, and the watcher must poll.
+    /// Registers a node to notify when task `id` finishes. If `limit` other tasks are already watched, the node is not
+    /// registered and must poll instead.
     mutating func add(_ watcher: NodeName, of id: TaskID, in ledger: LedgerID, limit: Int = Limits.watchedTasks) {
         guard ledgers[ledger]?[id] != nil || ledgers.values.reduce(0, { $0 + $1.count }) < limit else { return }
         ledgers[ledger, default: [:]][id, default: []].insert(watcher)
@@ -25,10 +26,11 @@ struct ParentWatchers: Sendable {
         return []
     }
 
-    /// Drops the watchers of ledgers that this node no longer owns. Those watchers query the new owner.
+    /// Removes the watchers of the ledgers that this node no longer owns. The watching nodes then query the new owner.
     ///
-    /// - Returns: The removed entries, which may be large, or nil if there are none.
-    mutating func retainWatchers(ofLedgers owned: [LedgerID]) -> (any Sendable)? {
+    /// - Returns: The removed entries, so that the caller can deallocate them off the event loop. Nil if nothing was
+    ///   removed.
+    mutating func takeWatchers(exceptOfLedgers owned: [LedgerID]) -> (any Sendable)? {
         let others = ledgers.filter { !owned.contains($0.key) }
         guard !others.isEmpty else { return nil }
         ledgers = ledgers.filter { owned.contains($0.key) }
@@ -37,6 +39,7 @@ struct ParentWatchers: Sendable {
 }
 
 extension Limits {
-    /// The maximum number of tasks that other nodes can watch. Beyond this limit, they must poll.
+    /// The maximum number of a node's tasks that other nodes can watch for completion. Beyond this limit, those nodes
+    /// must poll.
     static let watchedTasks = 1_000_000
 }

@@ -7,7 +7,7 @@ import ApusTaskLedger
 /// Compensations and callbacks are not steps, but can also block a workflow. A completed or cancelled workflow has no
 /// blockers.
 struct WorkflowAnalysis {
-    /// A queue and task type. Ready tasks in the same lane wait for the same reason.
+    /// A pair of queue and task type. Ready tasks that share both are assumed to wait for the same reason.
     struct Lane: Hashable {
         let queue: String
         let type: String
@@ -18,14 +18,14 @@ struct WorkflowAnalysis {
     private let id: TaskID
     private var steps = StepCounts()
     private var failed: TaskRecord?
-    /// The retrying task with the most failures.
+    /// The retrying task with the most failures. Nil if no task is retrying.
     private var retrying: TaskRecord?
-    /// The running task that started first.
+    /// The running task that started first, not counting retries. Nil if there is none.
     private var running: TaskRecord?
-    /// The delayed task that is due first.
+    /// The delayed task that is due first, not counting retries. Nil if there is none.
     private var delayed: TaskRecord?
     private var blocked: TaskRecord?
-    /// The first ready task of each lane, for at most `Limits.workflowLanes` lanes.
+    /// The first ready task for each pair of queue and task type, for at most `Limits.workflowLanes` pairs.
     private(set) var ready: [TaskRecord] = []
 
     init(_ root: TaskRecord, tasks: some Sequence<TaskRecord>) {
@@ -35,14 +35,14 @@ struct WorkflowAnalysis {
             let isStep = task.spec.workflow?.isStep == true
             if isStep, task.spec.group == nil { steps.addStep(withStatus: task.status) }
             guard root.status != .completed, root.status != .cancelled else { continue }
-            if task.id == root.failedBy { failed = task } else { classifyByStatus(task, isStep: isStep) }
+            if task.id == root.failedBy { failed = task } else { recordIfPossibleBlocker(task, isStep: isStep) }
         }
         // All steps are over, so the workflow waits only for compensations or callbacks, not for the failed step.
         let isPaused = root.spec.plan?.pausesOnFailure == true && !root.isCancelRequested
         if !root.status.isFinal, !isPaused, steps.running + steps.waiting == 0 { failed = nil }
     }
 
-    private mutating func classifyByStatus(_ task: TaskRecord, isStep: Bool) {
+    private mutating func recordIfPossibleBlocker(_ task: TaskRecord, isStep: Bool) {
         switch task.status {
         case .completed, .cancelled: break
         case .failed, .expired: if isStep, failed == nil { failed = task }
@@ -71,25 +71,28 @@ struct WorkflowAnalysis {
         return other.map { time < $0 } ?? true
     }
 
-    /// Returns the workflow's step counts and blockers.
-    ///
-    /// - Parameter causes: The reason why the tasks of each lane wait.
-    func progress(_ causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp) -> WorkflowProgress {
+    /// Returns the workflow's step counts and blockers. The first argument gives the reason why ready tasks are
+    /// waiting, for each pair of queue and task type.
+    func workflowProgress(waitCauses causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp)
+        -> WorkflowProgress
+    {
         func describeTiming(_ task: TaskRecord) -> String {
             guard task.status == .processing else {
                 return "starts in \(MessageText.formatDuration((task.due ?? now) - now))"
             }
             return "running for \(MessageText.formatDuration(timestamp - (task.startedAt ?? timestamp)))"
         }
-        var holds = ready.map { Self.makeWaitBlocker($0, causes[Lane($0)] ?? .next) }
+        var holds = ready.map { Self.makeBlocker(forReadyTask: $0, waitCause: causes[Lane($0)] ?? .next) }
         if let failed {
             holds.append(
-                WorkflowBlocker(.failed, failed, WorkflowBlocker.formatState(failed.status.name, after: failed.failure))
+                WorkflowBlocker(
+                    .failed, failed, WorkflowBlocker.formatState(failed.status.name, lastFailure: failed.failure))
             )
         }
         if let retrying {
             let attempt = "attempt \(UInt64(retrying.failures) + 1) of \(Int(retrying.spec.retry.maxRetries) + 1)"
-            let text = WorkflowBlocker.formatState("\(attempt) \(describeTiming(retrying))", after: retrying.failure)
+            let text = WorkflowBlocker.formatState(
+                "\(attempt) \(describeTiming(retrying))", lastFailure: retrying.failure)
             holds.append(WorkflowBlocker(.retrying, retrying, text))
         }
         if let running { holds.append(WorkflowBlocker(.running, running, describeTiming(running))) }
@@ -101,7 +104,7 @@ struct WorkflowAnalysis {
         return WorkflowProgress(id: id, steps: steps, blockers: holds.worstFirst)
     }
 
-    private static func makeWaitBlocker(_ task: TaskRecord, _ cause: WaitCause) -> WorkflowBlocker {
+    private static func makeBlocker(forReadyTask task: TaskRecord, waitCause cause: WaitCause) -> WorkflowBlocker {
         let (queue, type) = (task.spec.queue, task.spec.type)
         return switch cause {
         case .queuePaused: WorkflowBlocker(.paused, task, "queue \(queue) is paused")
@@ -134,8 +137,10 @@ extension [WorkflowBlocker] {
 }
 
 extension Limits {
-    /// The maximum number of lanes (pairs of queue and task type) whose wait is explained for one workflow.
+    /// The maximum number of pairs of queue and task type for which a workflow's progress report explains why tasks are
+    /// waiting.
     static let workflowLanes = 8
-    /// The maximum number of blockers of one workflow: one per lane, and one of each other kind.
+    /// The maximum number of blockers reported for one workflow: `workflowLanes` ready tasks, plus one task each that
+    /// is failed, retrying, running, delayed or blocked.
     static let workflowHolds = workflowLanes + 5
 }

@@ -20,8 +20,8 @@ public struct RestoreOptions: Sendable, Hashable {
     public var pausesQueues = false
     /// Whether to skip the settings in the backup and keep the cluster's current settings.
     public var keepsSettings = false
-    /// Whether to treat the backup as if another cluster had made it, which also restores tasks that this cluster
-    /// finished and evicted long ago.
+    /// Whether to treat the backup as if another cluster had made it. If true, tasks that this cluster has already
+    /// finished and evicted are restored again.
     public var isForeign = false
 
     public init() {}
@@ -36,16 +36,20 @@ public struct RestoreReport: Sendable, Hashable, Codable {
     public var workflows = 0
     /// The number of tasks and workflows that were skipped because the cluster has them or once had them.
     public var known = 0
-    /// The number of restored `tasks` that were unfinished, but were marked as failed because they must not run.
+    /// The number of restored tasks that were unfinished in the backup, but were restored as failed because they are
+    /// not allowed to run. These tasks are included in `tasks`.
     public var failed = 0
     /// The names of the queues that the restore paused, in ascending order.
     public var paused: [String] = []
-    // Nodes of Apus 1.2 do not report the following lists.
-    /// The settings that were changed, as kind and name: `queue mail`.
+    // The optional lists below are nil in reports from nodes that run Apus 1.2.
+    /// The settings that the restore changed, each as kind and name, such as `queue mail`. Nil if the node runs Apus
+    /// 1.2.
     public var changed: [String]?
-    /// Queues that are paused in the cluster but not in the backup. A restore never resumes a queue.
+    /// The queues that stay paused although the backup lists them as active, because a restore never resumes a queue.
+    /// Nil if the node runs Apus 1.2.
     public var stillPaused: [String]?
-    /// Restored schedules that make backups, and so write to the destination of the original cluster.
+    /// The restored schedules that make backups. They still write to the original cluster's backup destination. Nil if
+    /// the node runs Apus 1.2.
     public var backupSchedules: [String]?
 
     private enum CodingKeys: String, CodingKey {
@@ -73,27 +77,28 @@ public struct RestoreReport: Sendable, Hashable, Codable {
 /// A summary of the contents of a backup file.
 package struct BackupContents: Sendable, Hashable, Codable {
     /// The names of the settings, by kind.
-    package var settings: [String: [String]] = [:]  // Bound: one name per setting in the file.
+    package var settings: [String: [String]] = [:]  // Bound: at most one name per setting in the file.
     /// The number of tasks, by queue and status.
-    package var tasks: [String: [String: Int]] = [:]  // Bound: one entry per queue in the file.
+    package var tasks: [String: [String: Int]] = [:]  // Bound: at most one entry per queue in the file.
     package var workflows = 0
     package var keys = 0
 
     package init() {}
 }
 
-/// Decodes the lines of a backup without a cluster. Only the server knows their format.
+/// Decodes the lines of a backup file without a running cluster. The server implements this protocol, because only the
+/// server knows the line format.
 package protocol BackupDecoder: SendableMetatype {
     /// Decodes `lines` and adds their counts to `contents`.
     ///
-    /// - Parameter firstLine: the line number of the first of `lines` within the file.
-    static func decodeAndCount(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents)
+    /// - Parameter firstLineNumber: the line number, within the file, at which `lines` starts.
+    static func decodeAndCount(_ lines: [UInt8], firstLineNumber: Int, addingTo contents: inout BackupContents)
         throws(BackupFailure)
 }
 
-/// The reason why an export returned no page, or a restore did not apply all lines. The request is safe to repeat.
+/// The reason why exporting or restoring part of a backup failed. The request is safe to repeat.
 public enum BackupFailure: Error, Sendable, Hashable {
-    /// The invalid part of the request, and what is wrong with it (HTTP 422).
+    /// The request is invalid (HTTP 422). The values are the name of the invalid part and a description of the problem.
     case invalid(String, String)
     /// This member runs a version that does not support backups (HTTP 409).
     case memberTooOld(NodeName)
@@ -114,7 +119,7 @@ public struct BackupChecksum: Sendable, Hashable {
         (0..<8).reduce(UInt32(byte)) { entry, _ in entry >> 1 ^ (entry & 1 == 0 ? 0 : 0xEDB8_8320) }
     }
 
-    public mutating func update(_ bytes: ArraySlice<UInt8>) {
+    public mutating func addBytes(_ bytes: ArraySlice<UInt8>) {
         var crc = ~value
         Self.table.withUnsafeBufferPointer { table in
             bytes.withUnsafeBufferPointer { bytes in

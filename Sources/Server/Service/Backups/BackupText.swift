@@ -1,7 +1,7 @@
 import ApusPrimitives
 
-/// Operations that scan every byte of a backup file. They are defined here because the CLI module is built without
-/// optimization.
+/// Operations that scan every byte of a backup file. The CLI uses them, but they are defined in this module for speed,
+/// because the CLI module is built without optimization.
 package enum BackupText {
     package static func lineCount(of bytes: [UInt8]) -> Int { bytes.count { $0 == 0x0A } }
 
@@ -10,13 +10,14 @@ package enum BackupText {
         bytes.contains(0x0D) ? bytes.filter { $0 != 0x0D } : bytes
     }
 
-    /// Empties the lines whose kind is one of `kinds`. The other lines keep their line numbers.
+    /// Replaces each line whose `kind` field is one of `kinds` with an empty line, so that the other lines keep their
+    /// line numbers.
     ///
-    /// - Returns: also the number of the remaining lines that are not blank.
+    /// - Returns: the edited bytes, and the number of non-blank lines that remain.
     package static func blankingLines(ofKinds kinds: [String], in bytes: [UInt8]) -> (bytes: [UInt8], count: Int) {
         let spellings = kinds.map { Array("\"\($0)\"".utf8)[...] }
         let lines = bytes.split(separator: 0x0A, omittingEmptySubsequences: false).map { line in
-            JSONPullParser.value(at: ["kind"], in: Array(line)).map(spellings.contains) == true ? [] : line
+            JSONPullParser.rawValue(atPath: ["kind"], in: Array(line)).map(spellings.contains) == true ? [] : line
         }
         return (Array(lines.joined(separator: [0x0A])), lines.count { $0.contains { $0 > 0x20 } })
     }
@@ -27,7 +28,7 @@ package enum BackupText {
             var parser = JSONPullParser(bytes, in: line.indices, maximumDepth: 4 * Limits.jsonDepth + 1)
             do {
                 try parser.skipValue()
-                try parser.expectEndOfInput()
+                try parser.requireEndOfInput()
             } catch {
                 return (error.offset, error.reason)
             }

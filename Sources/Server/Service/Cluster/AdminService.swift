@@ -1,25 +1,28 @@
 public import ApusPrimitives
 public import Logging
 
-/// The operations of an operator on nodes: draining, changing log levels, and forced recovery.
+/// Administrative operations on nodes: draining, changing log levels, and forced recovery.
 public protocol AdminService: Sendable {
     /// Reports which voters and replicas are missing, and what a forced recovery would lose. Returns nil if this node
     /// has not joined a cluster yet.
     func recoveryReport() async -> RecoveryReport?
 
-    /// Continues without the missing voters and replicas, because an operator has confirmed that they will not return.
+    /// Forces the cluster to continue without its missing voters and replicas, after an operator has confirmed that
+    /// they will not return.
     ///
-    /// - Parameter abandoningLedgers: if true, also proceeds when the cluster has a quorum and only replicas are
-    ///   missing.
+    /// - Parameter abandoningLedgers: if true, the recovery also runs when the cluster still has a quorum, and abandons
+    ///   the ledgers that have no available replica.
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome
 
-    /// Stops accepting new work on this node, and finishes or hands over its existing work. With `leave`, the process
-    /// then exits.
-    func drain(leave: Bool) async
+    /// Stops accepting new work on this node, and finishes or hands over its existing work. If `thenLeave` is true, the
+    /// process then exits.
+    func drain(thenLeave: Bool) async
 
-    /// Drains any member of the cluster. See `drain(leave:)`.
-    func drainNode(_ node: NodeName, leave: Bool) async -> NodeAdminOutcome
+    /// Makes the member `node` stop accepting new work, and finish or hand over its existing work. If `thenLeave` is
+    /// true, its process then exits.
+    func drainNode(_ node: NodeName, thenLeave: Bool) async -> NodeAdminOutcome
 
-    /// Sets the log level of any member. If `time` is given, the previous level is restored after that time.
-    func setLogLevel(_ level: Logger.Level, for time: Duration?, on node: NodeName) async -> NodeAdminOutcome
+    /// Sets the log level of the member `node`. The previous level is restored after `duration`, unless `duration` is
+    /// nil.
+    func setLogLevel(_ level: Logger.Level, for duration: Duration?, on node: NodeName) async -> NodeAdminOutcome
 }

@@ -11,7 +11,7 @@ public struct NodeSlots: Sendable, Hashable {
         public var task: TaskID?
         public var taskType: String?
         public var queue: String?
-        /// The node that owns the running task.
+        /// The node that owns the running task. Nil if the slot is free.
         public var owner: NodeName?
         public var since: Timestamp?
 
@@ -47,7 +47,7 @@ public struct QueueSummary: Sendable, Hashable {
     public var name: String
     /// The number of tasks in the ledgers, by status.
     public var depth: [TaskStatus: Int]
-    /// How long the oldest ready task has been waiting.
+    /// How long the oldest ready task has been waiting. Nil if no task is ready.
     public var oldestAge: Duration?
     public var settings: QueueSettings
     /// Statistics for the last minute, summed over the nodes that responded.
@@ -55,8 +55,8 @@ public struct QueueSummary: Sendable, Hashable {
     /// The task types in this queue that an open circuit breaker is blocking, in ascending order.
     public var breakerBlockedTypes: [String] = []
     /// The number of waiting tasks for each wait reason. Nil if any node runs an older version.
-    public var waiting: [WaitReason: UInt64]?  // Bound: one entry per wait reason.
-    /// Nodes that did not respond.
+    public var waiting: [WaitReason: UInt64]?  // Bound: at most one entry per wait reason.
+    /// The nodes that did not respond, and whose tasks are therefore not counted.
     public var missing: [NodeName]
 
     public init(
@@ -83,7 +83,7 @@ public struct ClusterReport: Sendable, Hashable {
         case left
         /// The node is known through gossip, but is not in the view yet.
         case joining
-        /// The node is in the view, but this process has had no contact with it since starting.
+        /// The node is in the view, but the reporting node has had no contact with it since the reporting node started.
         case absent
     }
 
@@ -97,7 +97,7 @@ public struct ClusterReport: Sendable, Hashable {
         public var profile: MemberProfile
         public var load: LoadDigest
         public var isVoter: Bool
-        /// The age of the information about this member.
+        /// The time since the reporting node last received information about this member.
         public var dataAge: Duration
         /// The member's own status report. Nil if the member did not respond.
         public var status: NodeStatus?
@@ -129,7 +129,7 @@ public struct ClusterReport: Sendable, Hashable {
         public var founder: NodeName
         /// Whether the ledger's primary is a live member. If not, requests for its tasks get HTTP 503.
         public var isAvailable: Bool
-        /// Whether the ledger has as many replicas as the cluster's setting requires.
+        /// Whether the ledger has the configured number of replicas.
         public var isFullyReplicated: Bool
         /// The number of unfinished tasks. Nil if the primary did not respond.
         public var openTasks: UInt64?

@@ -25,7 +25,8 @@ public struct RecoveryReport: Sendable, Hashable {
     /// A voter of the current view that is absent.
     public struct MissingVoter: Sendable, Hashable {
         public var name: NodeName
-        /// Whether the node is running with a different disk, because the disk that voted is lost or not mounted.
+        /// Whether the node is running, but without the disk that holds its voting state, because that disk is lost or
+        /// not mounted.
         public var hasDifferentDisk: Bool
 
         public init(name: NodeName, hasDifferentDisk: Bool) {
@@ -35,18 +36,19 @@ public struct RecoveryReport: Sendable, Hashable {
     }
 
     public var respondingNode: NodeName
-    /// The number of this node's view, against which voters and replicas are reported as missing.
+    /// The number of the cluster view on which this report is based.
     public var viewNumber: UInt64
     public var voters: Int
     /// The number of voters that form a quorum.
     public var majority: Int
     public var missingVoters: [MissingVoter]
-    /// The ledgers that a forced recovery abandons, because none of their listed replicas is available. Their tasks are
-    /// lost unless a disk returns first.
+    /// The ledgers that a forced recovery would abandon, because none of their replicas is available. Their tasks are
+    /// lost unless a replica's disk comes back before the recovery.
     public var lostLedgers: [Ledger]
     /// The ledgers that survive a forced recovery.
     public var survivingLedgers: [Ledger]
-    /// Whether a forced recovery is needed. If false, the cluster has a quorum and `forceRecovery` is rejected.
+    /// Whether the cluster has lost its quorum and needs a forced recovery. If false, `forceRecovery` is rejected
+    /// unless `abandoningLedgers` is set.
     public var isNeeded: Bool
 
     public init(

@@ -21,7 +21,7 @@ public enum NodeAdminOutcome: Sendable, Hashable {
     case unknownNode([NodeName])
     /// The node did not respond, for the given reason. The request is safe to repeat.
     case unavailable(String)
-    /// The node is embedded in an application that controls this operation itself.
+    /// The node is embedded in an application, and only that application may perform the operation.
     case unsupported
 }
 

@@ -11,10 +11,10 @@ public protocol DeadLetterService: Sendable {
     /// Returns errors grouped by cause, limited to the query's queue and task type if these are set.
     func errorGroups(matching query: TaskQuery) async -> ErrorOverview
 
-    /// Groups tasks that were just retried individually, so that `outcome(of:)` can count them. Returns nil if `ids` is
-    /// empty.
+    /// Assigns one retry ID to tasks that were just retried individually, so that `outcome(of:)` can count their
+    /// outcomes. Returns nil if `ids` is empty.
     func trackRetry(of ids: [TaskID]) async -> RetryID?
 
-    /// Counts the tasks of a retry by their current status.
+    /// Counts the tasks of a bulk retry by their current status.
     func outcome(of retry: RetryID) async -> RetryOutcome
 }

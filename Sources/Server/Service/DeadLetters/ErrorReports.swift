@@ -16,7 +16,7 @@ public struct ErrorOverview: Sendable, Hashable {
 }
 
 /// Identifies a bulk retry of dead letters, for example `5f3a9c01d2e4b778-37`. The ID includes the number of retried
-/// tasks, so that any node can compute how many of them are unaccounted for.
+/// tasks, so that any node can compute how many of them are missing from the status counts.
 public struct RetryID: Sendable, Hashable, CustomStringConvertible {
     public var number: UInt64
     public var count: UInt32
@@ -57,7 +57,7 @@ public struct RetryOutcome: Sendable, Hashable {
 public struct ClusterTaskTotals: Sendable, Hashable {
     public var counts: TaskCounts
     /// The number of waiting tasks for each wait reason.
-    public var reasons: [WaitReason: UInt64]  // Bound: one entry per wait reason.
+    public var reasons: [WaitReason: UInt64]  // Bound: at most one entry per wait reason.
     /// False if the counts are incomplete because an owner did not respond.
     public var isComplete = true
 

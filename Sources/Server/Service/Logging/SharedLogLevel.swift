@@ -10,7 +10,8 @@ public final class SharedLogLevel: Sendable {
     private struct Change {
         /// The level that applies when no temporary level is set.
         var baseline: Logger.Level
-        /// Incremented by each change, so that the expiry of a superseded temporary level is ignored.
+        /// A counter that each level change increments. A timer restores the baseline only if the counter has not
+        /// changed since the timer was set.
         var number = 0
     }
 
@@ -28,24 +29,24 @@ public final class SharedLogLevel: Sendable {
 
     /// Sets the level of all loggers.
     ///
-    /// - Parameter time: how long the level applies before the last permanent level is restored. Nil makes the change
-    ///   permanent.
-    public func set(_ level: Logger.Level, for time: Duration? = nil) {
+    /// - Parameter duration: how long the level applies before the last permanent level is restored. Nil makes the
+    ///   change permanent.
+    public func set(_ level: Logger.Level, for duration: Duration? = nil) {
         let number = change.withLock { change in
             change.number += 1
-            if time == nil { change.baseline = level }
+            if duration == nil { change.baseline = level }
             index.store(Self.index(of: level), ordering: .relaxed)
             return change.number
         }
-        guard let time else { return }
+        guard let duration else { return }
         Task { [weak self] in
-            // This task is never cancelled.
-            await Task.sleepUntilElapsedOrCancelled(for: time)
-            self?.expireTemporaryLevel(number)
+            // Nothing cancels this Swift task, so the sleep always lasts the full duration.
+            await Task.sleepUntilElapsedOrCancelled(for: duration)
+            self?.expireTemporaryLevel(changeNumber: number)
         }
     }
 
-    private func expireTemporaryLevel(_ number: Int) {
+    private func expireTemporaryLevel(changeNumber number: Int) {
         change.withLock { change in
             guard change.number == number else { return }
             index.store(Self.index(of: change.baseline), ordering: .relaxed)

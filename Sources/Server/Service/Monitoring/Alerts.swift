@@ -31,7 +31,7 @@ public struct ClusterAlert: Sendable, Hashable {
     public var queue: String?
     public var version: String?
     public var group: ErrorGroupID?
-    /// The task that blocks `orderingKey`.
+    /// The task that blocks `orderingKey`. Nil unless the alert is about a stalled ordering key.
     public var task: TaskID?
     public var orderingKey: String?
 
@@ -84,7 +84,7 @@ public struct AlertEvaluator: Sendable {
     public var errors: [ErrorGroup] = []
     /// The cluster warnings that `apus status` shows.
     public var warnings: [String] = []
-    /// The longest-stalled keys, out of `stalledKeyCount`.
+    /// The ordering keys that have been stalled the longest. `stalledKeyCount` gives the total number of stalled keys.
     public var stalledKeys: [StalledKeyReport] = []
     public var stalledKeyCount: UInt64 = 0
 
@@ -96,7 +96,7 @@ public struct AlertEvaluator: Sendable {
         var alerts = warnings.map { ClusterAlert(.cluster, .cluster, $0) } + types.compactMap(failureAlert)
         alerts += workerList.workers.compactMap(stuckHandlerAlert) + workerList.workers.compactMap(sharedNameAlert)
         if let unresponsiveWorkerAlert { alerts.append(unresponsiveWorkerAlert) }
-        return alerts + queues.flatMap { backlogAlerts(for: $0, rows[$0.name] ?? []) } + stalledKeyAlerts
+        return alerts + queues.flatMap { backlogAlerts(for: $0, waitingTasks: rows[$0.name] ?? []) } + stalledKeyAlerts
     }
 
     // MARK: Application errors
@@ -149,7 +149,7 @@ public struct AlertEvaluator: Sendable {
                 .stalledKey, isExternal == true ? .external : .code,
                 "ordering key \"\(stalled.key)\" is blocked by \(head.text); "
                     + "\(MessageText.formatCount(stalled.waiting, "task")) waiting until it finishes or is cancelled",
-                since: timestamp(beforeNowBy: stalled.age), taskType: head.taskType, queue: head.queue)
+                since: timestamp(ago: stalled.age), taskType: head.taskType, queue: head.queue)
             (alert.task, alert.orderingKey) = (head.id, stalled.key)
             return alert
         }
@@ -177,8 +177,8 @@ public struct AlertEvaluator: Sendable {
                 + "give each process a unique name")
     }
 
-    /// The alert for unresponsive workers. A worker counts only if it holds leases or tasks are waiting for it, so a
-    /// clean shutdown raises no alert.
+    /// The alert for unresponsive workers, or nil if there are none to report. A worker counts only if it holds leases
+    /// or tasks are waiting for it, so a clean shutdown raises no alert.
     private var unresponsiveWorkerAlert: ClusterAlert? {
         let unserved = waiting.filter { $0.reason == .unserved }.compactMap(\.kind)
         let workers = workerList.workers.filter { worker in
@@ -194,11 +194,12 @@ public struct AlertEvaluator: Sendable {
             since: workers.compactMap(\.timeSinceContact).max().map(timestamp))
     }
 
-    private func backlogAlerts(for queue: QueueSummary, _ rows: [WaitingTasks]) -> [ClusterAlert] {
+    private func backlogAlerts(for queue: QueueSummary, waitingTasks rows: [WaitingTasks]) -> [ClusterAlert] {
         guard let age = queue.oldestAge else { return [] }
         func makeAlert(
-            _ name: ClusterAlert.Name, _ cause: ClusterAlert.Cause, for reason: WaitReason, after delay: Duration,
-            _ text: ([TaskKind]) -> String?
+            _ name: ClusterAlert.Name, cause: ClusterAlert.Cause, for reason: WaitReason,
+            ifWaitingLongerThan delay: Duration,
+            makeText text: ([TaskKind]) -> String?
         ) -> ClusterAlert? {
             let matching = rows.filter { $0.reason == reason }
             let kinds = Set(matching.compactMap(\.kind)).sorted()
@@ -208,25 +209,26 @@ public struct AlertEvaluator: Sendable {
             }
             return ClusterAlert(
                 name, cause, "\(text); \(MessageText.formatCount(count, "task")) waiting",
-                since: timestamp(beforeNowBy: age),
+                since: timestamp(ago: age),
                 taskType: kinds.count == 1 ? kinds[0].type : nil,
                 queue: queue.name)
         }
         return [
-            makeAlert(.paused, .setting, for: .paused, after: Limits.settingAlertDelay) { _ in
+            makeAlert(.paused, cause: .setting, for: .paused, ifWaitingLongerThan: Limits.settingAlertDelay) { _ in
                 "queue \(queue.name) is paused"
             },
-            makeAlert(.atLimit, .setting, for: .limit, after: Limits.settingAlertDelay) { kinds in
+            makeAlert(.atLimit, cause: .setting, for: .limit, ifWaitingLongerThan: Limits.settingAlertDelay) { kinds in
                 kinds.contains(where: hasFreeSlot)
                     ? "queue \(queue.name) is held back by a rate or concurrency limit while slots are free" : nil
             },
-            makeAlert(.unserved, .capacity, for: .unserved, after: Limits.noWorkerAlertDelay) { kinds in
+            makeAlert(.unserved, cause: .capacity, for: .unserved, ifWaitingLongerThan: Limits.noWorkerAlertDelay) {
+                kinds in
                 let names = kinds.prefix(3).map(\.type) + (kinds.count > 3 ? ["\(kinds.count - 3) more"] : [])
                 return
                     "no worker for \(kinds.count == 1 ? "type" : "types") \(MessageText.formatList(names)) in queue \(queue.name)"
             },
             // The oldest task may be waiting for a different reason, so free slots and short waits suppress this alert.
-            makeAlert(.tooFewSlots, .capacity, for: .free, after: Limits.slotAlertDelay) { kinds in
+            makeAlert(.tooFewSlots, cause: .capacity, for: .free, ifWaitingLongerThan: Limits.slotAlertDelay) { kinds in
                 kinds.allSatisfy(hasFreeSlot) && (queue.statistics.waits.quantile(0.5) ?? .zero) < Limits.slotAlertDelay
                     ? nil : "queue \(queue.name) has too few slots\(busiestTypeSuffix)"
             },
@@ -245,13 +247,14 @@ public struct AlertEvaluator: Sendable {
         return " (type \(most.name) is using \(most.running))"
     }
 
-    private func timestamp(beforeNowBy age: Duration) -> Timestamp {
+    private func timestamp(ago age: Duration) -> Timestamp {
         Timestamp(milliseconds: now.milliseconds &- age.milliseconds)
     }
 }
 
 extension TaskTypeReport {
-    /// Whether at least 10% of the type's attempts failed in the last minute, given enough attempts.
+    /// Whether at least 10% of the type's attempts failed in the last minute. False if there were fewer than
+    /// `Limits.minimumAttemptsForAlert` attempts.
     public var isFailing: Bool {
         guard let stats else { return false }
         return stats.completed &+ stats.failed >= Limits.minimumAttemptsForAlert && stats.failureRatio >= 0.1
@@ -263,7 +266,8 @@ extension TypeStats {
 }
 
 extension WorkerSummary {
-    /// Returns whether the worker may serve `kind`. A truncated list of types or queues is assumed to include it.
+    /// Returns whether the worker might run tasks of this queue and type. If the worker's list of types or queues was
+    /// truncated, the list is assumed to match.
     public func serves(_ kind: TaskKind) -> Bool {
         (taskTypes.contains(kind.type) || hasMoreTypes)
             && (queues.isEmpty || queues.contains(kind.queue) || hasMoreQueues)
@@ -271,7 +275,8 @@ extension WorkerSummary {
 }
 
 extension ErrorGroup {
-    /// When the error started to occur without a gap longer than `Limits.errorBurstGapMinutes`.
+    /// The start of the latest burst of this error. A gap longer than `Limits.errorBurstGapMinutes` separates two
+    /// bursts.
     fileprivate var startOfLatestBurst: Timestamp {
         let times = minutes.keys.sorted()
         let begin = zip(times.dropFirst(), times).reversed().first { $0 &- $1 > Limits.errorBurstGapMinutes }?.0
@@ -280,12 +285,11 @@ extension ErrorGroup {
 }
 
 extension Limits {
-    /// The number of attempts per minute from which the failure ratio is considered meaningful.
+    /// The minimum number of attempts per minute that a task type needs before its failure ratio can raise an alert.
     fileprivate static let minimumAttemptsForAlert: UInt64 = 20
     /// The number of minutes without an error after which a recurrence counts as a new alert.
     fileprivate static let errorBurstGapMinutes: Int64 = 5
-    /// How long tasks may wait before an alert is raised: because of a setting, for a free slot, and for a worker that
-    /// may be restarting.
+    /// How long tasks may wait because of a paused queue or a rate or concurrency limit before an alert is raised.
     fileprivate static let settingAlertDelay = Duration.seconds(600)
     fileprivate static let slotAlertDelay = Duration.seconds(60)
     fileprivate static let noWorkerAlertDelay = Duration.seconds(10)

@@ -8,11 +8,11 @@ public protocol HealthService: Sendable {
     /// Returns the reason why the node does not accept submissions, or nil if it does.
     func notReadyReason() async -> String?
 
-    /// Describes why new tasks would have fewer replicas than required, or fewer than they will have shortly. Returns
-    /// nil if there is no shortage.
+    /// Describes why new tasks would be stored with too few replicas: fewer than configured, or fewer than the cluster
+    /// is about to provide. Returns nil if there is no shortage.
     func replicaShortage() async -> String?
 
-    /// Returns the reason why no other node should be stopped yet after this node's start, although this node already
-    /// accepts submissions. Returns nil if there is nothing to wait for.
+    /// Returns the reason why a rolling restart must not stop the next node yet, or nil if the restart can continue.
+    /// This node may already accept submissions while a reason remains.
     func rollingRestartBlocker() async -> String?
 }

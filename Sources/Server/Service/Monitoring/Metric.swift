@@ -71,16 +71,16 @@ extension Metric {
         Metric(name, .histogram, help, [Series([], .histogram(value))])
     }
 
-    /// Creates a metric with one series for each value of `label`.
+    /// Creates a metric with a single label, and one series for each pair of label value and number.
     public static func labeledMetric(
-        _ name: String, _ kind: Kind, _ help: String, by label: String, _ values: [(String, Double)]
+        _ name: String, _ kind: Kind, _ help: String, labelName label: String, valuesByLabel values: [(String, Double)]
     ) -> Metric {
         Metric(name, kind, help, values.map { Series([Label(label, $0)], .number($1)) })
     }
 }
 
 extension [Metric] {
-    /// The current name of each renamed metric, by its released name.
+    /// Maps the deprecated name of each renamed metric to its current name.
     private static var renamed: [String: String] {
         [
             "apus_concerns": "apus_warnings", "apus_takeovers_total": "apus_failovers_total",
@@ -91,7 +91,8 @@ extension [Metric] {
         ]
     }
 
-    /// Repeats each renamed metric under its released name, so that existing dashboards and alert rules keep working.
+    /// The metrics, with each renamed metric also listed under its deprecated name, so that existing dashboards and
+    /// alert rules keep working.
     public var withDeprecatedNames: [Metric] {
         let renamed = Self.renamed
         return flatMap { metric -> [Metric] in

@@ -17,12 +17,13 @@ public protocol MonitoringService: Sendable {
     /// Returns live statistics of the cluster. The response is small enough to be requested several times a second.
     func liveStats() async -> ClusterLiveStats
 
-    /// Returns each node's per-second samples of the last `seconds`, which must not exceed `Limits.statsSamples`.
-    func recentSamples(seconds: Int) async -> ClusterSamples
+    /// Returns each node's per-second samples of the most recent seconds. `lastSeconds` must not exceed
+    /// `Limits.statsSamples`.
+    func recentSamples(lastSeconds: Int) async -> ClusterSamples
 
-    /// Returns the HTTP addresses of all members, including departed ones. A web page served by any of them may send
-    /// requests to this node.
-    func clientAddresses() async -> [Address]
+    /// Returns the HTTP addresses of all members, including departed ones. A web page served from any of these
+    /// addresses is allowed to send requests to this node.
+    func memberHTTPAddresses() async -> [Address]
 
     /// Returns the metrics of this node only.
     func metrics() async -> [Metric]

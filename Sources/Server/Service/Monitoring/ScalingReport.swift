@@ -9,7 +9,7 @@ import ApusViews
 public struct ScalingReport: Hashable, Sendable {
     public struct Queue: Hashable, Sendable {
         public var name: String
-        /// Tasks per second, averaged over the last minute.
+        /// The number of tasks that arrived per second, averaged over the last minute.
         public var arrivalRate: Double
         /// The mean run time in the last minute. If no task finished in that minute, the age of the oldest running
         /// task. Nil if no task is running either.
@@ -19,7 +19,8 @@ public struct ScalingReport: Hashable, Sendable {
         /// The slots that the queue needs. This is at least 1 while the queue has tasks, because run times cannot be
         /// measured without a slot.
         public var desiredSlots: Double
-        /// The expected number of busy slots, which may be close to zero.
+        /// The expected number of busy slots. Unlike `desiredSlots`, this value is not raised to 1 while the queue has
+        /// tasks.
         var load: Double
     }
 
@@ -37,46 +38,47 @@ public struct ScalingReport: Hashable, Sendable {
         return Int(min(max(load, queues.contains { $0.desiredSlots > 0 } ? 1 : 0), 1e9))
     }
 
-    /// The nodes needed at the current number of slots per node. Nodes also store tasks, so this is at least
-    /// `Limits.minimumStorageNodes`.
+    /// The number of nodes needed at the current average of slots per node. Nodes also store tasks, so the value is at
+    /// least `Limits.minimumStorageNodes`.
     public var desiredNodes: Int {
         guard slots > 0, nodes > 0 else { return Limits.minimumStorageNodes }
         let needed = (Double(desiredSlots) * Double(nodes) / Double(slots)).rounded(.up)
         return max(Limits.minimumStorageNodes, Int(needed))
     }
 
-    public init(_ summaries: [QueueSummary], _ workers: [NodeSlots], at now: Timestamp) {
-        let reachable = workers.filter(\.isReachable)
+    public init(_ summaries: [QueueSummary], _ nodeSlots: [NodeSlots], at now: Timestamp) {
+        let reachable = nodeSlots.filter(\.isReachable)
         slots = reachable.reduce(0) { $0 + $1.slots.count }
         nodes = reachable.count
-        missing = workers.filter { !$0.isReachable }.map(\.node)
+        missing = nodeSlots.filter { !$0.isReachable }.map(\.node)
         var ages: [String: [Duration]] = [:]
         for slot in reachable.flatMap(\.slots) {
             guard let queue = slot.queue, let since = slot.since else { continue }
             ages[queue, default: []].append(.milliseconds(max(0, now.milliseconds - since.milliseconds)))
         }
-        queues = summaries.map { Queue($0, ages: ages[$0.name] ?? []) }
+        queues = summaries.map { Queue($0, runningTaskAges: ages[$0.name] ?? []) }
     }
 }
 
 extension ScalingReport.Queue {
-    /// Estimates the demand of one queue.
+    /// Estimates how many slots one queue needs.
     ///
-    /// - Parameter ages: how long each of the queue's tasks has been running in the nodes' slots.
-    fileprivate init(_ summary: QueueSummary, ages: [Duration]) {
+    /// - Parameter runningTaskAges: how long each of the queue's tasks has been running in the nodes' slots.
+    fileprivate init(_ summary: QueueSummary, runningTaskAges: [Duration]) {
         name = summary.name
         // Use a minimum time span, so that a burst in the cluster's first seconds does not inflate the rate.
         let seconds = max(summary.statistics.span, Limits.statsWindow / 2).secondsValue
         arrivalRate = Double(summary.statistics.arrivals) / seconds
-        meanRunTime = summary.statistics.runs.mean ?? ages.max()
+        meanRunTime = summary.statistics.runs.mean ?? runningTaskAges.max()
         ready = summary.depth[.pending] ?? 0
         running = summary.depth[.processing] ?? 0
         let runSeconds = meanRunTime?.secondsValue ?? 0
         let needed =
             (arrivalRate + Double(ready) / Limits.backlogDrainTime.secondsValue) * runSeconds
             / Limits.targetSlotUtilization
-        // The last minute's statistics omit tasks that run for longer, and also tasks on workers if none has finished.
-        let longRunning = meanRunTime == nil ? running : ages.count { $0 > Limits.statsWindow }
+        // The last minute's statistics cover only finished tasks, so count the tasks that have run for longer
+        // separately. If no run time is known, count all running tasks.
+        let longRunning = meanRunTime == nil ? running : runningTaskAges.count { $0 > Limits.statsWindow }
         load = max(needed, Double(longRunning))
         let settings = summary.settings
         if let rate = settings.rate, meanRunTime != nil { load = min(load, Double(rate) / 1000 * runSeconds) }

@@ -11,9 +11,10 @@ public struct ScheduleDraft: Hashable, Sendable {
     public var overlap: OverlapPolicy
     public var catchUp: CatchUpPolicy
     public var isPaused: Bool
-    /// The task that the schedule submits. It has no keys, start time or dependencies.
+    /// The task that the schedule submits. The task has no idempotency or ordering key, start time or dependencies.
     public var task: TaskSpec
-    /// The options that the task leaves unset, and that it inherits from its queue each time the schedule fires.
+    /// The task options that are not set explicitly, and are taken from the queue's defaults each time the schedule
+    /// fires.
     public var inherited: ScheduleSettings.Inherited
 
     public init(
@@ -34,7 +35,7 @@ public struct ScheduleDraft: Hashable, Sendable {
 
 /// The outcome of creating or updating a schedule.
 public enum ScheduleOutcome: Hashable, Sendable {
-    /// The schedule was created. This case and `changed` carry the schedule's current state.
+    /// The schedule was created. The report describes its current state.
     case created(ScheduleReport)
     case changed(ScheduleReport)
     /// The node cannot load the schedule's time zone, for the given reason (HTTP 422).
@@ -43,7 +44,8 @@ public enum ScheduleOutcome: Hashable, Sendable {
     case callbackUnsigned
     /// No node has a handler for the task's type (HTTP 422).
     case unknownTaskType(nearest: String?)
-    /// The workflow in the payload names a type that no node serves.
+    /// The schedule's task starts a nested workflow that uses this task type, which no node serves. `nearest` is the
+    /// most similar known type, if any.
     case unknownNestedType(String, nearest: String?)
     case rejected(SettingsRejection)
     /// Nothing was changed, for the given reason (HTTP 503).
@@ -63,7 +65,8 @@ public struct ScheduleReport: Hashable, Sendable {
     public var next: [Timestamp]
     /// The node that fires the schedule. Nil if no such node is currently available.
     public var home: NodeName?
-    /// The recent firings that the home node knows of, oldest first. The list restarts when the home changes.
+    /// The schedule's recent firings, oldest first. The list is cleared when another node takes over firing the
+    /// schedule.
     public var recent: [FiringRecord]
     /// The reason why the next firing is late or will not happen. Nil if there is no problem.
     public var problem: String?

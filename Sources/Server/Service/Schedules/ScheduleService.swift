@@ -4,6 +4,6 @@ public protocol ScheduleService: Sendable {
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome
 
     /// Returns the schedule called `name`, or all schedules sorted by name if `name` is nil. Each report includes the
-    /// status from the schedule's home node.
+    /// status from the node that fires the schedule.
     func schedules(named name: String?) async -> [ScheduleReport]
 }

@@ -22,7 +22,8 @@ public struct ClusterKeyReport: Sendable, Hashable {
     public var absent: [NodeName] = []
     /// One sentence for each node that is locked out because it shares no key with the reporting node.
     public var mismatches: [String] = []
-    /// Set if the HTTP API of the reporting node is open to the network, which the key does not change.
+    /// A notice that the reporting node's HTTP API is reachable without a token, which a cluster key does not prevent.
+    /// Nil if no notice is needed.
     public var openAPINotice: String?
 
     public init(isRequired: Bool, members: [Member]) {
@@ -30,7 +31,8 @@ public struct ClusterKeyReport: Sendable, Hashable {
         self.members = members
     }
 
-    /// The keys that every member has, in ascending order. Any key can be removed as long as one of these remains.
+    /// The IDs of the keys that every member has, in ascending order. An operator can safely remove keys as long as one
+    /// common key remains.
     public var commonKeys: [String] { allKeys.filter { key in members.allSatisfy { $0.keys?.contains(key) == true } } }
 
     private var allKeys: [String] { Set(members.flatMap { $0.keys ?? [] }).sorted() }

@@ -4,14 +4,15 @@ public protocol SecurityService: Sendable {
     /// view. This property is read for every request.
     var tokenRules: TokenRules? { get }
 
-    /// Whether this node holds a permit, which guarantees that it knows every confirmed change of the settings.
+    /// Whether this node is guaranteed to know every confirmed change of the settings, because it holds a valid permit
+    /// from a quorum of voters.
     var hasLatestSettings: Bool { get }
 
     /// Returns a member that prevents the use of API tokens, or nil if all members can read a view that contains
     /// tokens.
     func upgradeBlockerForTokens() async -> UpgradeBlocker?
 
-    /// Records for one hour that `host` sent a request without an API token.
+    /// Records that `host` sent a request without an API token. The record expires after one hour.
     func recordUnauthenticatedRequest(from host: String)
 
     /// Returns the hosts that sent any node a request without an API token in the last hour.

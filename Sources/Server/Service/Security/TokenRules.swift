@@ -14,7 +14,8 @@ public final class TokenRules: Sendable {
         indexByDigest = Dictionary(zip(tokens.map(\.digest), tokens.indices), uniquingKeysWith: { first, _ in first })
     }
 
-    /// Returns the token with this hash. Because the lookup uses the hash, its timing reveals nothing about any secret.
+    /// Returns the token whose secret has this hash, or nil if there is none. The lookup compares only hashes, so its
+    /// timing reveals nothing about any secret.
     public func token(withDigest digest: [UInt8]) -> APITokenSettings? { indexByDigest[digest].map { tokens[$0] } }
 }
 

@@ -32,20 +32,21 @@ public struct AppReport: Sendable, Hashable {
 
     public init(_ name: String, from before: ClusterSettings, to after: ClusterSettings) {
         self.name = name
-        let (old, new) = (before.app(name), after.app(name))
+        let (old, new) = (before.app(named: name), after.app(named: name))
         classifyChanges(
-            "types", old?.types ?? [], new?.types ?? [], \.name,
-            isEffective: { after.defaults(ofType: $0.name) == $0.defaults })
+            pathPrefix: "types", old: old?.types ?? [], new: new?.types ?? [], nameOfPart: \.name,
+            isEffective: { after.defaultOptionsJSON(ofTaskType: $0.name) == $0.defaults })
         classifyChanges(
-            "queues", old?.queues ?? [], new?.queues ?? [], \.name,
-            isEffective: { queue in queue.fields.allSatisfy { after.queue(queue.name).matches($0) } })
+            pathPrefix: "queues", old: old?.queues ?? [], new: new?.queues ?? [], nameOfPart: \.name,
+            isEffective: { queue in queue.fields.allSatisfy { after.queueSettings(named: queue.name).hasSetting($0) } })
         classifyChanges(
-            "schedules", old?.schedules ?? [], new?.schedules ?? [], \.name,
-            isEffective: { after.schedule($0.name)?.version == $0.version })
+            pathPrefix: "schedules", old: old?.schedules ?? [], new: new?.schedules ?? [], nameOfPart: \.name,
+            isEffective: { after.schedule(named: $0.name)?.version == $0.version })
     }
 
     private mutating func classifyChanges<Part: Equatable>(
-        _ kind: String, _ old: [Part], _ new: [Part], _ name: (Part) -> String, isEffective: (Part) -> Bool
+        pathPrefix kind: String, old: [Part], new: [Part], nameOfPart name: (Part) -> String,
+        isEffective: (Part) -> Bool
     ) {
         let before = Dictionary(old.map { (name($0), $0) }, uniquingKeysWith: { first, _ in first })
         let names = Set(new.map(name))

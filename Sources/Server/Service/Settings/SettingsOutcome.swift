@@ -2,7 +2,8 @@ public import ApusViews
 
 /// The outcome of a change to the cluster's settings.
 public enum SettingsOutcome: Sendable, Hashable {
-    /// Every node either uses these settings, or cannot accept or start tasks until it does.
+    /// The change is in effect: every node either uses the new settings, or cannot accept or start tasks until it has
+    /// received them.
     case applied(ClusterSettings)
     /// The change is not allowed (HTTP 409).
     case rejected(SettingsRejection)

@@ -2,8 +2,8 @@ public import ApusViews
 
 /// Reads and changes the cluster-wide settings, which include app declarations and the feature level.
 public protocol SettingsService: Sendable {
-    /// Raises the cluster's feature level, so that the view records that all members can read data that Apus 1.1
-    /// cannot. Returns immediately if the level is already raised.
+    /// Raises the cluster's feature level, which allows nodes to write data that Apus 1.1 cannot read. All members must
+    /// support the new level. Returns immediately if the level is already raised.
     ///
     /// - Returns: the reason why the level cannot be raised now, or nil on success.
     func raiseFeatureLevel() async -> SubmissionRejection?
@@ -11,12 +11,12 @@ public protocol SettingsService: Sendable {
     /// The cluster-wide settings as last seen by this node. Nil if the node is not a member of a cluster.
     var lastSeen: ClusterSettings? { get }
 
-    /// Returns settings that include every change that any node has already confirmed to a client. Returns nil if no
-    /// quorum has recently confirmed that this node's settings are the latest.
+    /// Returns the latest settings, including every change that has been confirmed to a client. Returns nil if no
+    /// quorum has recently confirmed that this node's settings are up to date.
     func currentSettings() async -> ClusterSettings?
 
     /// Changes the cluster-wide settings. Returns once every node either uses the new settings, or cannot accept or
-    /// start tasks until it does.
+    /// start tasks until it has received them.
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome
 
     /// Applies the settings that an app declares in its code, and removes those that it no longer declares.

@@ -4,7 +4,7 @@ public import ApusTaskLedger
 /// An accepted task, as described in the HTTP 202 response.
 public struct AcceptedTask: Sendable, Hashable {
     public enum Durability: String, Sendable {
-        /// The task is stored on as many nodes as the cluster's replica setting requires.
+        /// The task is stored with the configured number of replicas.
         case replicated
         /// The task is stored on fewer nodes than required, because too few nodes are alive.
         case degraded
@@ -19,10 +19,10 @@ public struct AcceptedTask: Sendable, Hashable {
     /// The nodes that store the task, starting with the owner.
     public var holders: [NodeName]
     public var createdAt: Timestamp
-    /// Whether an identical request with the same idempotency key was accepted earlier. If so, `status` is the status
-    /// at that time.
+    /// Whether this submission repeats an accepted request with the same idempotency key. If so, `status` is the task's
+    /// initial status, not its current one.
     public var isRepeated: Bool
-    /// Whether the submission was merged into an existing task that has the same unique key.
+    /// Whether the submission was merged into an existing task that has the same deduplication key.
     public var isCoalesced = false
 
     public init(

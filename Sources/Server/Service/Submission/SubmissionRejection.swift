@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// The cluster-wide size limits of a queue. Nil means unlimited.
 public struct QueueBounds: Sendable, Hashable {
-    /// The maximum number of unfinished tasks.
+    /// The maximum number of unfinished tasks. Nil means unlimited.
     public var length: UInt32?
     public var bytes: UInt64?
 
@@ -15,7 +15,7 @@ public struct QueueBounds: Sendable, Hashable {
 public enum SubmissionRejection: Sendable, Hashable {
     /// The cluster has reached its task capacity (HTTP 503, with `Retry-After` in seconds).
     case full(retryAfter: Int)
-    /// The home node of the task's idempotency key has no capacity for more keys (HTTP 503, with `Retry-After` in
+    /// The node that owns the task's idempotency key has no capacity for more keys (HTTP 503, with `Retry-After` in
     /// seconds).
     case keysFull(NodeName, retryAfter: Int)
     /// The task's queue has reached its limit on unfinished tasks or bytes (HTTP 503, with `Retry-After` in seconds).
@@ -26,30 +26,34 @@ public enum SubmissionRejection: Sendable, Hashable {
     case unavailable(String)
     /// No node has a handler for the task's type (HTTP 422). `nearest` is the most similar known type, if any.
     case unknownTaskType(nearest: String?)
-    /// The workflow in the payload of an `apus.workflow` task names a type that no node serves.
+    /// The nested workflow in the payload of an `apus.workflow` task uses this task type, which no node serves.
+    /// `nearest` is the most similar known type, if any.
     case unknownNestedType(String, nearest: String?)
     /// The dependencies at these positions do not exist, or their results have expired (HTTP 422).
     case unknownParents([Int])
-    /// The node that was sent the task did not respond in time (HTTP 504). The task may have been accepted, so the
+    /// The node that received the task did not respond in time (HTTP 504). The task may have been accepted, so the
     /// client should look up this ID.
     case unconfirmed(TaskID)
-    /// The idempotency key is already bound to this task, which was accepted for a different request (HTTP 422).
+    /// The idempotency key was already used for a different request, which created the task with this ID (HTTP 422).
     case keyConflict(TaskID)
     /// The task's start deadline has passed, and the task was not accepted earlier (HTTP 422).
     case late
     /// The task has a callback URL, but this node has no secret with which to sign webhooks (HTTP 422).
     case callbackUnsigned
-    /// Whether a request with this idempotency key was accepted is not known yet (HTTP 409). The request is safe to
-    /// repeat.
+    /// An earlier request with the same idempotency key may have been accepted, but this cannot be confirmed yet (HTTP
+    /// 409). The request is safe to repeat.
     case keyPending
-    /// The task uses a feature that this member's version cannot read (HTTP 409).
+    /// The task uses a feature that the named member cannot support, because that member runs an older version (HTTP
+    /// 409).
     case olderMember(NodeName)
 }
 
 extension SubmissionRejection {
-    /// Returns the rejection to report when two nodes have rejected a submission, preferring the condition that clears
-    /// first. A full queue drains by itself. A full disk needs an operator, so all full disks are listed. One node's
-    /// unavailability reveals nothing about the other nodes.
+    /// Returns the rejection to report when two nodes have both rejected a submission.
+    ///
+    /// The condition that is likely to clear first is preferred: a full node frees capacity by itself, whereas a full
+    /// disk needs an operator. Two full-disk rejections are merged into one list. An `unavailable` rejection is always
+    /// replaced by `other`, because it describes only one node.
     package func combined(with other: SubmissionRejection) -> SubmissionRejection {
         switch (self, other) {
         case (.diskFull(let disks), .diskFull(let more)):

@@ -10,17 +10,21 @@ public struct Blocker: Sendable, Hashable {
     public var kind: Kind
     /// The blocking task, or the task that represents the signal.
     public var id: TaskID?
-    /// The signal's name, the step's ref, or the limit's `Explanation.Reason`.
+    /// The name of the signal or workflow step, or the raw `Explanation.Reason` of the limit. Nil for a task outside a
+    /// workflow.
     public var name: String?
     public var taskType: String?
     public var queue: String?
     public var status: TaskStatus?
     public var error: TaskFailure?
-    /// When the task is due, or when the circuit breaker lets a trial task through.
+    /// When the blocking task is due, or when the blocking circuit breaker lets a trial task through. Nil for other
+    /// blockers.
     public var runAt: Timestamp?
-    /// The limit's setting: tasks per second, concurrent tasks, or consecutive failures.
+    /// The value of the blocking limit, in tasks per second, concurrent tasks or consecutive failures. Nil if the
+    /// blocker is not a limit or the value is unknown.
     public var value: Double?
-    /// The task's current activity, such as "retrying in 8m". Nil for a task that only awaits approval.
+    /// The blocking task's current activity, such as "retrying in 8m". Nil if the task only awaits approval, or its
+    /// state is unknown.
     public var activity: String?
 
     public init(_ kind: Kind, id: TaskID? = nil, name: String? = nil) {
@@ -29,7 +33,7 @@ public struct Blocker: Sendable, Hashable {
         self.name = name
     }
 
-    /// A noun phrase, such as `signal "paid"` or `task ID (charge, running)`.
+    /// A noun phrase that describes the blocker, such as `signal "paid"` or `task ID (charge, running)`.
     public var text: String {
         guard kind == .task else { return "\(kind.rawValue) \"\(name ?? "")\"" }
         guard let id else { return "a task that this token cannot read" }
@@ -45,7 +49,8 @@ public struct Blocker: Sendable, Hashable {
 }
 
 extension Explanation {
-    /// A sentence that ends in a list of blockers. It is kept in parts so that it can be rebuilt for a restricted token.
+    /// A sentence that ends in a list of blockers. The sentence is stored in parts, so that it can be rebuilt without
+    /// the blockers that an API token is not allowed to read.
     public struct BlockerSentence: Sendable, Hashable {
         var opening: String
         /// The number of blockers, including those beyond `Limits.blockers`.
@@ -71,12 +76,12 @@ extension Explanation {
         self.sentence = sentence
     }
 
-    /// Removes every detail of the blocking tasks that the caller may not read. The ID of a dependency stays, because the
-    /// waiting task's own document shows it.
+    /// Returns the explanation without the details of blocking tasks that the caller is not allowed to read. The ID of
+    /// a dependency is kept, because the waiting task's own document shows it.
     ///
-    /// - Parameter mayList: if false, only dependencies and signals are named. A caller that cannot list tasks could otherwise
-    ///   learn the ID of another client's task, which is all that it needs to read or cancel that task.
-    public func redacted(mayList: Bool, to mayRead: (TaskKind) -> Bool) -> Explanation {
+    /// - Parameter mayListTasks: if false, only dependencies and signals are named. Otherwise, a caller that cannot
+    ///   list tasks could learn the ID of another client's task, and that ID is enough to read or cancel the task.
+    public func redacted(mayListTasks: Bool, mayReadKind mayRead: (TaskKind) -> Bool) -> Explanation {
         var copy = self
         copy.blockers = blockers.map { blocker in
             guard blocker.kind != .limit else { return blocker }
@@ -85,7 +90,8 @@ extension Explanation {
             var isReadable = isDependency || blocker.kind == .signal
             if let queue = blocker.queue, let type = blocker.taskType {
                 isReadable =
-                    (mayList || isDependency || blocker.kind == .signal) && mayRead(TaskKind(queue: queue, type: type))
+                    (mayListTasks || isDependency || blocker.kind == .signal)
+                    && mayRead(TaskKind(queue: queue, type: type))
             }
             return isReadable ? blocker : Blocker(.task, id: isDependency ? blocker.id : nil)
         }

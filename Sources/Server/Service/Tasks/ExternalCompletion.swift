@@ -34,18 +34,17 @@ public enum StoreValueOutcome: Sendable, Hashable {
 /// Signals and files are stored as externally completed tasks. Storing one takes two steps: submit the task, then
 /// complete it with the value.
 extension ClusterService {
-    /// Sets the value of a signal, whether or not any task is waiting for the signal yet.
-    ///
-    /// - Parameter milliseconds: how long the value is retained.
+    /// Sets the value of a signal, whether or not any task is waiting for the signal yet. The value is retained for
+    /// `retentionMilliseconds`.
     public func sendSignal(
-        _ name: String, value: [UInt8], for milliseconds: UInt64 = Limits.defaultSignalTTLMilliseconds
+        _ name: String, value: [UInt8], retentionMilliseconds milliseconds: UInt64 = Limits.defaultSignalTTLMilliseconds
     ) async
         -> StoreValueOutcome
     {
-        var spec = TaskSpec.signalTaskSpec(named: name, awaitedFor: 0)
+        var spec = TaskSpec.signalTaskSpec(named: name, waitMilliseconds: 0)
         spec.resultTTL = milliseconds
         for _ in 0..<2 {
-            let outcome = await storeValue(value, in: spec)
+            let outcome = await storeValue(value, asResultOf: spec)
             // If the signal's task expired or was cancelled between the two steps, the next submission creates a new
             // task.
             guard case .rejected(.late)? = outcome else {
@@ -53,29 +52,28 @@ extension ClusterService {
                 break
             }
         }
-        // The signal's name is still bound to a task whose value was lost. `start` ignores that binding.
+        // The signal's name still refers to an old task whose value was lost. Deduplicating only until `.start` makes
+        // the next submission create a new task.
         spec.unique?.until = .start
-        return await storeValue(value, in: spec) ?? .rejected(.late)
+        return await storeValue(value, asResultOf: spec) ?? .rejected(.late)
     }
 
-    /// Stores a file as the result of a new task.
-    ///
-    /// - Parameter milliseconds: how long the file is retained.
+    /// Stores a file as the result of a new task, and retains the file for `retentionMilliseconds`.
     public func storeFile(
-        _ file: StoredFile, for milliseconds: UInt64, submittedBy: String? = nil
+        _ file: StoredFile, retentionMilliseconds milliseconds: UInt64, submittedBy: String? = nil
     ) async -> StoreValueOutcome {
         var spec = TaskSpec(
             type: TaskSpec.waitType, queue: StoredFile.queue, expiry: Limits.uploadTimeoutMilliseconds,
             resultTTL: milliseconds,
             metadata: file.name.map { [TaskSpec.Label(key: "name", value: $0)] } ?? [])
         spec.submittedBy = submittedBy
-        return await storeValue(file.json, in: spec) ?? .rejected(.late)
+        return await storeValue(file.json, asResultOf: spec) ?? .rejected(.late)
     }
 
-    /// Submits `spec` and completes the task with `value`.
+    /// Submits `spec` and completes the resulting task with `value`.
     ///
-    /// - Returns: nil if the task that the submission returned no longer exists.
-    private func storeValue(_ value: [UInt8], in spec: TaskSpec) async -> StoreValueOutcome? {
+    /// - Returns: the outcome, or nil if the submission resolved to a task that no longer exists.
+    private func storeValue(_ value: [UInt8], asResultOf spec: TaskSpec) async -> StoreValueOutcome? {
         let id: TaskID
         switch await submission.submit([spec]).first {
         case .accepted(let task): id = task.id
@@ -90,7 +88,7 @@ extension ClusterService {
             switch try await tasks.completeExternally(id, with: .value(value)) {
             case .finished(.completed, let isRecorded): return .stored(id, isRecorded: isRecorded)
             case .storageFull:
-                // Dropped: the task of a rejected file expires by itself; cancelling it only frees the disk space sooner.
+                // Dropped: a cancellation error; the rejected file's task expires anyway, only later.
                 if !spec.isSignal { _ = try? await tasks.cancel(id) }
                 return .storageFull
             case .finished, .completedByHandler, .dependenciesUnfinished: return .rejected(.late)
@@ -98,7 +96,7 @@ extension ClusterService {
         } catch {
             switch error {
             case .archived(let document):
-                let status = JSONPullParser.value(at: ["status"], in: document)
+                let status = JSONPullParser.rawValue(atPath: ["status"], in: document)
                 return status?.elementsEqual("\"completed\"".utf8) == true
                     ? .stored(id, isRecorded: false) : .rejected(.late)
             case .expired, .unknown: return nil
@@ -109,19 +107,21 @@ extension ClusterService {
 
     /// Returns the file that is stored as the result of task `id`.
     ///
-    /// - Parameter hasCapacity: see `task(_:wait:hasCapacity:)`.
-    public func storedFile(_ id: TaskID, hasCapacity: @Sendable (Int) async -> Bool) async throws(TaskLookupError)
+    /// - Parameter hasCapacityForBytes: called with the size before a large file is fetched to this node. If it returns
+    ///   false, the file is reported as unavailable.
+    public func storedFile(_ id: TaskID, hasCapacityForBytes: @Sendable (Int) async -> Bool)
+        async throws(TaskLookupError)
         -> StoredFile
     {
         let result: [UInt8]?
         do throws(TaskLookupError) {
-            let task = try await tasks.task(id, wait: nil, hasCapacity: hasCapacity).requireSnapshot()
+            let task = try await tasks.task(id, wait: nil, hasCapacityForBytes: hasCapacityForBytes).requireSnapshot()
             guard task.status == .completed else { throw .unknown }
             // A completed task has no result only if every disk that stored the result was lost.
             guard task.result != nil else { throw .expired }
             result = task.result
         } catch .archived(let document) {
-            result = JSONPullParser.value(at: ["result"], in: document).map(Array.init)
+            result = JSONPullParser.rawValue(atPath: ["result"], in: document).map(Array.init)
         }
         guard let file = result.flatMap(StoredFile.init(json:)) else { throw .unknown }
         return file
@@ -146,13 +146,15 @@ extension StoredFile {
     /// Decodes a file from a task result. Returns nil if the result does not describe a file.
     fileprivate init?(json: [UInt8]) {
         func stringField(_ name: Substring) -> String? {
-            guard let value = JSONPullParser.value(at: [name], in: json), value.first == UInt8(ascii: "\"") else {
+            guard let value = JSONPullParser.rawValue(atPath: [name], in: json), value.first == UInt8(ascii: "\"")
+            else {
                 return nil
             }
             var parser = JSONPullParser(Array(value))
-            return try? parser.readString()  // Dropped: a field that is not a string counts as missing.
+            return try? parser.readString()  // Dropped: a string parsing error; the field then counts as missing.
         }
-        guard let type = stringField("content_type"), let encoded = JSONPullParser.value(at: ["base64"], in: json),
+        guard let type = stringField("content_type"),
+            let encoded = JSONPullParser.rawValue(atPath: ["base64"], in: json),
             encoded.first == UInt8(ascii: "\""), let bytes = Data(base64Encoded: Data(encoded.dropFirst().dropLast()))
         else { return nil }
         self.init(Array(bytes), contentType: type, name: stringField("name"))
@@ -160,6 +162,6 @@ extension StoredFile {
 }
 
 extension Limits {
-    /// How long the task of a file waits for the file's content before it expires.
+    /// How long the task that represents an uploaded file waits for the file's content before the task expires.
     fileprivate static let uploadTimeoutMilliseconds: UInt64 = 600_000
 }

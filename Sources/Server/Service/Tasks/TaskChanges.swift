@@ -3,7 +3,7 @@ public import ApusTaskLedger
 
 /// The outcome of a request to change, retry or purge a task.
 public enum TaskChangeOutcome: Sendable, Hashable {
-    /// The task after the change. Nil if the task was purged.
+    /// The change was applied. The value is the task after the change, or nil if the task was purged.
     case applied(TaskSnapshot?)
     /// The task's state does not allow the change, so nothing was changed (HTTP 409).
     case rejected(TaskChangeDecision, TaskSnapshot?)
@@ -14,14 +14,14 @@ public struct DeadLetterChange: Sendable, Hashable {
     public var isPurge: Bool
     public var queue: String?
     public var taskType: String?
-    /// Only tasks that failed at least this long ago.
+    /// If set, matches only tasks that failed at least this long ago.
     public var age: Duration?
-    /// Only tasks whose last error has this type or contains this text in its message.
+    /// If set, matches only tasks whose last error has this type or contains this text in its message.
     public var error: String?
     public var group: ErrorGroupID?
-    /// Only tasks that finished at or after this time.
+    /// If set, matches only tasks that finished at or after this time.
     public var endedSince: Timestamp?
-    /// Only tasks that finished before this time.
+    /// If set, matches only tasks that finished before this time.
     public var endedBefore: Timestamp?
 
     public init(
@@ -37,7 +37,7 @@ public struct DeadLetterChange: Sendable, Hashable {
 
 public struct DeadLetterChangeOutcome: Sendable, Hashable {
     public var changed: Int
-    /// The number of matching dead letters that were not changed for lack of capacity.
+    /// The number of matching dead letters that were not changed because their owners had no capacity for more tasks.
     public var remaining: Int
     /// The number of matching dead letters whose state does not allow the retry or purge.
     public var rejected = 0
@@ -60,7 +60,7 @@ public struct CancelAllOutcome: Sendable, Hashable {
     public var cancelled: Int
     /// The number of running tasks whose executors were instructed to stop them.
     public var requested: Int
-    /// The cursor from which to repeat the request, because older tasks may match too. Nil if all tasks were scanned.
+    /// The cursor with which to repeat the request to cancel the remaining, older tasks. Nil if all tasks were scanned.
     public var next: TaskID?
     /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their tasks may have been
     /// skipped.
@@ -95,7 +95,7 @@ public struct TaskDiagnosis: Sendable, Hashable {
 public enum HistoricalLookup: Sendable, Hashable {
     /// The task as it was at that time. The snapshot has no owner, because past owners are not recorded.
     case found(TaskSnapshot)
-    /// The task was accepted after the requested time.
+    /// The task did not exist yet at the requested time. `at` is the time when it was accepted.
     case notAccepted(at: Timestamp)
     /// The task's history no longer covers the requested time. The retained history starts at `since`.
     case notRetained(since: Timestamp)
@@ -118,7 +118,7 @@ public struct Explanation: Sendable, Hashable {
         case dependencies
         /// Earlier tasks with the same ordering key have not finished.
         case order
-        /// The task's ledger has just changed owners, and the new owner waits until the previous owner can no longer
+        /// The task's ledger has just changed owners. The new owner is waiting until the previous owner can no longer
         /// start the task.
         case fenced
         /// The task's queue is paused.
@@ -127,7 +127,7 @@ public struct Explanation: Sendable, Hashable {
         case rateLimit = "rate_limit"
         /// The task's queue has reached its cluster-wide concurrency limit.
         case concurrency
-        /// The home node that enforces the queue's limits is unreachable, or is still counting the running tasks.
+        /// The node that enforces the queue's limits is unreachable, or is still counting the running tasks.
         case homeUnreachable = "home_unreachable"
         /// The circuit breaker of the task's type is open after too many consecutive failures.
         case breakerOpen = "breaker_open"
@@ -135,7 +135,8 @@ public struct Explanation: Sendable, Hashable {
         case typeLimit = "type_limit"
         /// The task's owner is draining, or is not permitted to start tasks.
         case ownerPaused = "owner_paused"
-        /// The task was interrupted so often that it must run alone on a node.
+        /// The task was interrupted so often that it may be crashing its nodes, so it is waiting to run alone on a
+        /// node.
         case isolated = "solitude"
         /// Other ready tasks are ahead of this task.
         case behind

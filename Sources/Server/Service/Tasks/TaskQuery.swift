@@ -8,40 +8,41 @@ public struct TaskQuery: Sendable, Hashable {
     public var statuses: Set<TaskStatus>
     public var queue: String?
     public var taskType: String?
-    /// Only tasks that finished at least this long ago.
+    /// If set, matches only tasks that finished at least this long ago.
     public var age: Duration?
-    /// Only tasks whose last error has this type or contains this text in its message.
+    /// If set, matches only tasks whose last error has this type or contains this text in its message.
     public var error: String?
     /// The page size, from 1 to `Limits.pageTasks`.
     public var limit: Int
-    /// Only tasks older than the task with this ID.
+    /// The page cursor. If set, matches only tasks older than the task with this ID.
     public var before: TaskID?
     /// Whether to list workflows instead of tasks.
     public var listsWorkflows = false
-    /// Only the tasks of this schedule.
+    /// If set, matches only the tasks that the schedule with this name submitted.
     public var schedule: String?
-    /// Only tasks that have all of these labels in their metadata.
+    /// The labels that a task must all have in its metadata. Empty matches any task.
     public var labels: [TaskSpec.Label] = []
-    /// Only tasks that were created at or after this time.
+    /// If set, matches only tasks that were created at or after this time.
     public var since: Timestamp?
     /// The maximum number of tasks that each owner scans. Nil means no limit.
     public var scanLimit: Int?
-    /// Only tasks that contain this text. See `TextSearch`.
+    /// If set, matches only tasks that contain this text. See `TextSearch`.
     public var text: String?
-    /// When listing workflows: true for topic messages only, false to exclude topic messages, nil for both.
+    /// Filters a workflow list by whether a workflow represents a topic message. True lists only messages, false
+    /// excludes them, and nil lists all workflows.
     public var listsMessages: Bool?
-    /// Whether to search for `text` in payloads too.
+    /// Whether the search for `text` includes task payloads.
     public var searchesPayloads = false
-    /// Only tasks with these IDs. Empty means any task.
+    /// The IDs of the tasks to list. Empty matches any task.
     public var ids: [TaskID] = []
     public var waiting: WaitReason?
-    /// Only the tasks of this workflow.
+    /// If set, matches only the tasks of this workflow.
     public var workflow: TaskID?
-    /// Only tasks whose last error belongs to this error group.
+    /// If set, matches only tasks whose last error belongs to this error group.
     public var group: ErrorGroupID?
-    /// Only tasks that finished at or after this time.
+    /// If set, matches only tasks that finished at or after this time.
     public var endedSince: Timestamp?
-    /// Only tasks that finished before this time.
+    /// If set, matches only tasks that finished before this time.
     public var endedBefore: Timestamp?
 
     public init(

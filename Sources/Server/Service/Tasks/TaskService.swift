@@ -3,12 +3,12 @@ public import ApusTaskLedger
 
 /// Looks up, lists, cancels and changes tasks, whichever node owns them.
 public protocol TaskService: Sendable {
-    /// Looks up a task anywhere in the cluster. With `wait`, returns as soon as the task has finished or that time has
+    /// Looks up a task anywhere in the cluster. If `wait` is set, returns once the task has finished or that time has
     /// elapsed.
     ///
-    /// - Parameter hasCapacity: called with the size in bytes before a large result is fetched to this node. If it
+    /// - Parameter hasCapacityForBytes: called with the size before a large result is fetched to this node. If it
     ///   returns false, the task is reported as unavailable.
-    func task(_ id: TaskID, wait: Duration?, hasCapacity: @Sendable (Int) async -> Bool) async -> TaskLookup
+    func task(_ id: TaskID, wait: Duration?, hasCapacityForBytes: @Sendable (Int) async -> Bool) async -> TaskLookup
 
     /// Returns the state of a task at an earlier time.
     func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup

@@ -14,31 +14,34 @@ public struct TaskSnapshot: Sendable, Hashable {
     /// The run number, starting at 1. A manual retry starts a new run.
     public var run: UInt32
     public var interruptions: UInt32
-    /// The node that is running, or ran, the last attempt.
+    /// The node or worker that is running, or ran, the last attempt. Nil if there has been no attempt.
     public var worker: NodeName?
     /// The node that stole the last attempt. Nil if the attempt ran on the task's owner.
     public var stolenBy: NodeName?
     public var createdAt: Timestamp
-    /// When the last attempt started.
+    /// When the last attempt started. Nil if no attempt has started.
     public var startedAt: Timestamp?
-    /// When the task finished.
+    /// When the task finished. Nil if the task is unfinished.
     public var finishedAt: Timestamp?
-    /// When a scheduled task is due.
+    /// When the task's next attempt is due. Nil if no attempt is scheduled.
     public var dueAt: Timestamp?
-    /// The result of a completed task. Also nil if the result is detached and either was not fetched or is unavailable.
+    /// The result as JSON. Nil if the task has not completed, or if the result is stored outside the ledger and has not
+    /// been fetched.
     public var result: [UInt8]?
-    /// The fencing token of the attempt that completed the task or failed it permanently.
+    /// The fencing token of the attempt that completed the task or failed it permanently. Nil if no attempt has done
+    /// so.
     public var finalToken: FencingToken?
-    /// The location of a result that is too large to be stored in the ledger.
+    /// The location of a result that is too large to be stored in the ledger. Nil if the task has no such result.
     public var detached: DetachedResult?
-    /// The error of the last failed attempt.
+    /// The error of the last failed attempt. Nil if there is none.
     public var failure: TaskFailure?
     public var isCancelRequested: Bool
     /// The number of outcomes that were discarded because they arrived after the first outcome.
     public var duplicatesDiscarded: UInt32
-    /// The outcomes of the task's dependencies, in the same order. An element is nil until its outcome is known.
+    /// The outcomes of the task's dependencies, in the order of `spec.dependencies.parents`. An element is nil until
+    /// its outcome is known.
     public var parents: [ParentOutcome?]
-    /// The progress of the running attempt, as last reported by its handler.
+    /// The progress of the running attempt, as last reported by its handler. Nil if none was reported.
     public var progress: TaskProgress?
     /// The most recent checkpoint that an attempt saved for the next attempt, as JSON. Empty if there is none.
     public var checkpoint: [UInt8]
@@ -47,7 +50,7 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var waiting: WaitReason?
     /// The tasks and signals that the attempts of this run have waited for.
     public var awaited: [Awaited] = []
-    /// The step counts of a workflow's groups. Empty for other tasks.
+    /// The step counts of each group, if this task is the root of a workflow. Otherwise, empty.
     public var groups: [GroupCounts] = []
 
     public init(

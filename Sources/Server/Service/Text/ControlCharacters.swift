@@ -1,5 +1,5 @@
-/// Finds the characters that can manipulate a terminal. Defined here because the CLI module is built without
-/// optimization.
+/// Finds the characters that can manipulate a terminal. The CLI uses this code, but it is defined in this module for
+/// speed, because the CLI module is built without optimization.
 package enum ControlCharacters {
     /// Returns whether `scalar` is a C0 or C1 control, DEL, a bidirectional control, or a Unicode line or paragraph
     /// separator.

@@ -13,23 +13,20 @@ public struct PayloadTemplate: Sendable {
     /// The paths of all placeholders, such as `payload.id`.
     public var placeholderPaths: [String] {
         var placeholderPaths: [String] = []
-        _ = rendered(upTo: .max) { path in
+        _ = rendered(maxBytes: .max) { path in
             placeholderPaths.append(path)
             return nil
         }
         return placeholderPaths
     }
 
-    /// Returns the document with all placeholders substituted.
+    /// Returns the document with all placeholders substituted, or nil if the output would exceed `maxBytes`. The limit
+    /// is needed because a short template can repeat a long value many times.
     ///
-    /// - Parameters:
-    ///   - limit: the maximum output size in bytes. A limit is needed because a short template can repeat a long value
-    ///     many times.
-    ///   - value: returns the JSON value for a path. A nil value renders as `null`, or as nothing inside a longer
-    ///     string.
-    /// - Returns: nil if the output would exceed `limit`.
+    /// `valueAtPath` returns the JSON value for a placeholder's path. A nil value renders as `null`, or as empty text
+    /// inside a longer string.
     public func rendered<Failure: Error>(
-        upTo limit: Int, _ value: (String) throws(Failure) -> ArraySlice<UInt8>?
+        maxBytes limit: Int, valueAtPath value: (String) throws(Failure) -> ArraySlice<UInt8>?
     ) throws(Failure) -> [UInt8]? {
         var output: [UInt8] = []
         var position = 0
@@ -41,15 +38,17 @@ public struct PayloadTemplate: Sendable {
                 continue
             }
             var parser = JSONPullParser(bytes, in: position..<bytes.count)
-            // Dropped: the template was validated when it was accepted, so this cannot fail.
+            // Dropped: a JSON syntax error, which cannot occur because the template was validated when it was accepted.
             guard let end = try? parser.skipValue().upperBound else { return nil }
             parser.skipWhitespace()
             let isName = bytes[parser.position...].first == UInt8(ascii: ":")
             if isName {
                 output += bytes[position..<end]
             } else {
-                let inner = bytes[(position + 1)..<(end - 1)]
-                guard let text = try Self.renderedString(inner, upTo: limit - output.count, value) else { return nil }
+                let unquotedText = bytes[(position + 1)..<(end - 1)]
+                guard
+                    let text = try Self.renderedString(unquotedText, maxBytes: limit - output.count, valueAtPath: value)
+                else { return nil }
                 output += text
             }
             position = end
@@ -58,17 +57,18 @@ public struct PayloadTemplate: Sendable {
     }
 
     private static func renderedString<Failure: Error>(
-        _ inner: ArraySlice<UInt8>, upTo limit: Int, _ value: (String) throws(Failure) -> ArraySlice<UInt8>?
+        _ unquotedText: ArraySlice<UInt8>, maxBytes limit: Int,
+        valueAtPath value: (String) throws(Failure) -> ArraySlice<UInt8>?
     ) throws(Failure) -> [UInt8]? {
         var output: [UInt8] = [UInt8(ascii: "\"")]
-        var remainder = inner
+        var remainder = unquotedText
         while let start = indexOfDoubleBrace("{", in: remainder),
             let end = indexOfDoubleBrace("}", in: remainder[(start + 2)...])
         {
             guard output.count <= limit else { return nil }
             let path = String(decoding: remainder[(start + 2)..<end], as: UTF8.self).filter { $0 != " " }
             let found = try value(path)
-            if start == inner.startIndex, end + 2 == inner.endIndex {
+            if start == unquotedText.startIndex, end + 2 == unquotedText.endIndex {
                 return found.map(Array.init) ?? Array("null".utf8)
             }
             output += remainder[..<start]

@@ -7,7 +7,7 @@ public struct TopicMessage: Sendable, Hashable {
     public var topic: String
     /// The JSON payload that is passed to each subscription's task.
     public var payload: [UInt8]
-    /// Overrides the priority of each subscription's task.
+    /// The priority of the tasks that the message creates. Nil keeps the priority that each subscription specifies.
     public var priority: Priority?
     public var idempotency: TaskSpec.Idempotency?
 
@@ -24,7 +24,8 @@ public struct TopicMessage: Sendable, Hashable {
 
 /// The outcome of publishing a message.
 public enum PublishOutcome: Sendable, Hashable {
-    /// The message's workflow, followed by the subscriptions' tasks in the order of the draft's steps.
+    /// The message was accepted. The list holds the message's workflow, followed by one task per subscription in the
+    /// order of the draft's steps.
     case accepted([AcceptedTask], of: WorkflowDraft)
     /// An identical request with the same idempotency key has already published the message.
     case repeated(TaskID)
@@ -37,7 +38,7 @@ public enum PublishOutcome: Sendable, Hashable {
     /// The message's tasks together exceed the size limit of a workflow.
     case tooLarge(tasks: Int, bytes: Int)
     case rejected(SubmissionRejection)
-    /// No node has a handler for these types, which these subscriptions need.
+    /// No node has a handler for the given task types. `subscriptions` names the subscriptions that use those types.
     case unknownTaskTypes([String], subscriptions: [String])
     /// The node is not a member of a cluster, or cannot confirm that its subscriptions are current.
     case unavailable
@@ -47,22 +48,24 @@ extension ClusterService {
     /// Publishes a message by atomically submitting one task for each subscription whose pattern matches the topic.
     ///
     /// The message is stored as a workflow whose steps are independent of each other. A message with an idempotency key
-    /// is stored even if there are no subscribers, so that a repeated request gets the same response although the
+    /// is stored even if there are no subscribers, so that a repeated request gets the same response even if the
     /// subscriptions have changed.
     ///
-    /// - Parameter read: decodes the task of a subscription, and returns nil if this node cannot decode it.
+    /// - Parameter decodeSubscriptionTask: decodes the task of a subscription, and returns nil if this node cannot
+    ///   decode it.
     public func publish(
-        _ message: TopicMessage, reading read: @Sendable (Subscription, ClusterSettings) -> TaskSpec?
+        _ message: TopicMessage,
+        decodingTasksWith decodeSubscriptionTask: @Sendable (Subscription, ClusterSettings) -> TaskSpec?
     ) async -> PublishOutcome {
         guard let settings = await settings.currentSettings() else { return .unavailable }
-        let subscriptions = settings.subscribers(of: message.topic)
+        let subscriptions = settings.subscriptions(matchingTopic: message.topic)
         guard !subscriptions.isEmpty || message.idempotency != nil else { return .noSubscribers }
         var steps: [WorkflowDraft.Step] = []
         for subscription in subscriptions {
-            guard let spec = read(subscription, settings) else {
+            guard let spec = decodeSubscriptionTask(subscription, settings) else {
                 return .unreadable(subscription: subscription.name)
             }
-            guard let step = message.makeWorkflowStep(for: subscription, spec) else {
+            guard let step = message.makeWorkflowStep(for: subscription, taskTemplate: spec) else {
                 return .payloadTooLarge(subscription: subscription.name)
             }
             steps.append(step)
@@ -83,21 +86,21 @@ extension ClusterService {
 }
 
 extension TopicMessage {
-    /// The metadata keys under which a message's tasks record their topic and subscription.
+    /// The metadata key under which a message's tasks record their topic.
     public static let topicLabel = TaskSpec.topicLabel
     public static let subscriptionLabel = TaskSpec.subscriptionLabel
 
     private static let null = Array("null".utf8)
-    /// The values that placeholders in a subscription's payload may refer to: the message's payload, as in
-    /// `payload.order.id`, and its topic.
+    /// The names with which a placeholder in a subscription's payload can start: `payload` for the message's payload,
+    /// as in `payload.order.id`, and `topic` for the message's topic.
     public static let placeholderRoots = ["payload", "topic"]
 
     /// Renders a subscription's payload template. Returns nil if the result exceeds the payload size limit.
     private func renderedPayload(from template: [UInt8]) -> [UInt8]? {
-        PayloadTemplate(template).rendered(upTo: Limits.payloadBytes) { path in
+        PayloadTemplate(template).rendered(maxBytes: Limits.payloadBytes) { path in
             let steps = path.split(separator: ".")
             switch steps.first {
-            case "payload": return JSONPullParser.value(at: steps.dropFirst(), in: payload)
+            case "payload": return JSONPullParser.rawValue(atPath: steps.dropFirst(), in: payload)
             // A topic name contains no characters that need JSON escaping.
             case "topic" where steps.count == 1: return Array("\"\(topic)\"".utf8)[...]
             default: return nil
@@ -106,7 +109,9 @@ extension TopicMessage {
     }
 
     /// Returns the message's workflow step for one subscription, or nil if the payload exceeds the size limit.
-    fileprivate func makeWorkflowStep(for subscription: Subscription, _ task: TaskSpec) -> WorkflowDraft.Step? {
+    fileprivate func makeWorkflowStep(for subscription: Subscription, taskTemplate task: TaskSpec) -> WorkflowDraft
+        .Step?
+    {
         guard let payload = task.payload == Self.null ? payload : renderedPayload(from: task.payload) else {
             return nil
         }

@@ -17,8 +17,8 @@ public struct LeaseRequest: Sendable, Hashable {
     /// The leases that the worker currently holds. Nil if the worker does not report them.
     public var heldLeases: [WorkerLease]?
     public var info = WorkerInfo()
-    /// Whether a node is requesting the tasks that it posts to HTTP endpoints. Nodes poll for these continuously, so
-    /// the type counts as served only when a task is actually leased.
+    /// Whether the request comes from a node's `EndpointWorker`, which posts tasks to HTTP endpoints. That worker polls
+    /// continuously, so its task types count as served only when it actually leases a task.
     public var isForEndpoints = false
 
     public init(
@@ -39,7 +39,8 @@ public struct LeaseRequest: Sendable, Hashable {
 public struct LeasedTask: Sendable, Hashable {
     public var lease: WorkerLease
     public var spec: TaskSpec
-    /// The outcomes of the task's dependencies, in the same order.
+    /// The outcomes of the task's dependencies, in the order of `spec.dependencies.parents`. An element is nil if that
+    /// dependency has not finished.
     public var parents: [ParentOutcome?]
     /// The checkpoint that an earlier attempt saved, as JSON. Empty if there is none.
     public var checkpoint: [UInt8]
@@ -81,12 +82,12 @@ public enum LeaseOutcome: Sendable, Hashable {
 }
 
 public enum LeaseVerdict: Sendable, Hashable {
-    /// The owner has processed the outcome.
+    /// The task's owner has processed the outcome.
     /// - Parameters:
     ///   - isRecorded: whether the outcome was recorded. False if the task already had an outcome, or the lease had
     ///     passed to another holder.
     ///   - status: the task's status, or nil if the task is no longer retained.
-    ///   - next: when the next attempt is due.
+    ///   - next: when the next attempt is due, or nil if no attempt is scheduled.
     case settled(isRecorded: Bool, status: TaskStatus?, next: Timestamp?)
     /// The task's owner is unreachable, for the given reason. The worker must keep the outcome and resend it.
     case unavailable(String)
@@ -117,14 +118,15 @@ public struct TaskTypeReport: Sendable {
 }
 
 extension Limits {
-    /// The default lease duration, followed by the range of durations that a worker may request.
+    /// The default duration of a worker's lease, in seconds.
     public static let leaseSeconds = 30
     public static let leaseSecondsRange = 5...3600
     /// The maximum number of leases that one worker may hold.
     public static let leasesPerWorker = 1000
     /// The maximum number of distinct task types that the workers of a cluster may serve.
     public static let workerTypes = 1000
-    /// A task type is deleted once no worker has served it for this long and it has no unfinished tasks.
+    /// How long a task type is kept after a worker last served it. A type that still has unfinished tasks is kept
+    /// longer.
     public static let workerTypeRetention = Duration.seconds(30 * 86_400)
     /// The maximum number of queues that a worker may list in a request.
     public static let queuesPerWorker = 100

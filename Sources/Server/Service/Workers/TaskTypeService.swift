@@ -11,8 +11,9 @@ public protocol TaskTypeService: Sendable {
     /// - Returns: false if the limit on task types does not allow all of them.
     func declareTaskTypes(_ types: [String]) async -> Bool
 
-    /// Stops accepting tasks of a type that workers have served, until a worker serves the type again.
+    /// Deletes a task type that workers have served. The cluster rejects tasks of that type until a worker serves it
+    /// again.
     ///
-    /// - Returns: false if no worker has served the type.
+    /// - Returns: false if the type is unknown or already deleted.
     func deleteTaskType(_ name: String) async -> Bool
 }

@@ -42,14 +42,15 @@ public struct WorkerSummary: Sendable, Hashable {
     public var taskTypes: [String]
     /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
-    /// Whether `taskTypes` was truncated. `hasMoreQueues` is the same for `queues`.
+    /// Whether `taskTypes` was truncated, so that the worker serves more types than are listed.
     public var hasMoreTypes = false
     public var hasMoreQueues = false
     /// The number of tasks that the worker can run concurrently. Nil if unknown.
     public var slots: Int?
     /// The number of tasks that are leased to the worker.
     public var busy = 0
-    /// A limited number of the leased tasks, longest-running first.
+    /// The tasks that are leased to the worker, longest-running first. The list may be truncated; `busy` gives the full
+    /// count.
     public var runningTasks: [RunningTask] = []
     /// The node that the worker polled last. Nil if the worker is known only from its leases.
     public var node: NodeName?

@@ -5,7 +5,8 @@ extension TaskSpec {
     /// The JSON field names that may specify a task's type.
     public static let typeFieldNames = ["task_type", "name", "type"]
 
-    /// The task's own type and, for `apus.workflow`, every type that its workflow names.
+    /// The task types that must be known for this task to be accepted: its own type and, for an `apus.workflow` task,
+    /// every type in the nested workflow.
     public var requiredTypes: [String] {
         type == Self.nestedType ? [type] + Self.taskTypes(inWorkflow: payload) : [type]
     }
@@ -18,14 +19,14 @@ extension TaskSpec {
 
     private static func taskTypes(inTask json: [UInt8]) -> [String] {
         var parser = JSONPullParser(typeFieldNames.lazy.compactMap { jsonMember($0, of: json) }.first ?? [])
-        // Dropped: the submission parser has reported a task without a valid type.
+        // Dropped: a missing or invalid task type, which the submission parser has already reported.
         guard let type = try? parser.readString() else { return [] }
         let task = TaskSpec(type: type, payload: type == nestedType ? jsonMember("payload", of: json) ?? [] : [])
         return task.requiredTypes + (jsonMember("compensate", of: json).map(taskTypes(inTask:)) ?? [])
     }
 
     private static func jsonMember(_ name: String, of json: [UInt8]) -> [UInt8]? {
-        JSONPullParser.value(at: [name[...]], in: json).map(Array.init)
+        JSONPullParser.rawValue(atPath: [name[...]], in: json).map(Array.init)
     }
 
     private static func jsonElements(of json: [UInt8]) -> [[UInt8]] {
@@ -37,7 +38,7 @@ extension TaskSpec {
                 elements.append(Array(json[try parser.skipValue()]))
             }
         } catch {
-            // Dropped: the submission parser has reported malformed JSON.
+            // Dropped: a JSON syntax error, which the submission parser has already reported.
         }
         return elements
     }

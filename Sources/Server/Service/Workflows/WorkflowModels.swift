@@ -21,11 +21,11 @@ public struct WorkflowDraft: Sendable, Hashable {
 
     public var name: String?
     public var plan: WorkflowPlan
-    /// Between 1 and `Limits.workflowTasks` steps, without dependency cycles.
+    /// The workflow's steps. There must be between 1 and `Limits.workflowTasks` of them, without dependency cycles.
     public var steps: [Step]
-    /// The idempotency key, which covers the workflow and all its tasks.
+    /// The idempotency key, which covers the workflow and all its tasks. Nil if the client gave none.
     public var idempotency: TaskSpec.Idempotency?
-    /// The URL that receives a webhook when the whole workflow has finished.
+    /// The URL that receives a webhook when the whole workflow has finished. Nil sends no webhook.
     public var callbackURL: String?
     /// Whether this is the last batch of steps. Used only when steps are added to an existing workflow.
     public var isLastPart = false
@@ -41,7 +41,7 @@ public struct WorkflowDraft: Sendable, Hashable {
         self.callbackURL = callbackURL
     }
 
-    /// The task type of workflows, which no node serves.
+    /// The task type of a workflow's root task. No handler runs tasks of this type.
     public static let taskType = "workflow"
     /// The metadata key under which a workflow's name is stored.
     public static let nameLabel = "name"
@@ -49,18 +49,19 @@ public struct WorkflowDraft: Sendable, Hashable {
     public static let sizeLimitMessage =
         "a workflow can have at most \(Limits.workflowTasks) ungrouped steps, and at most \(Limits.workflowGroups) groups with \(Limits.groupedSteps) steps in total"
 
-    /// Returns the specs of the workflow's root task and of its steps, using `ids` in that order.
-    public func specs(ids: [TaskID]) -> [TaskSpec] {
-        [rootSpec(id: ids[0])] + specs(of: ids[0], ids: Array(ids.dropFirst()))
+    /// Returns the spec of the workflow's root task, followed by the specs of its steps. `ids` holds their task IDs in
+    /// the same order.
+    public func rootAndStepSpecs(ids: [TaskID]) -> [TaskSpec] {
+        [rootSpec(id: ids[0])] + stepSpecs(inWorkflow: ids[0], stepIDs: Array(ids.dropFirst()))
     }
 
-    /// Returns the specs of the steps only, for an existing workflow.
-    public func specs(of workflow: TaskID, ids: [TaskID]) -> [TaskSpec] {
+    /// Returns the specs of the steps as members of `workflow`. `stepIDs` holds one task ID per step.
+    public func stepSpecs(inWorkflow workflow: TaskID, stepIDs: [TaskID]) -> [TaskSpec] {
         let hasCompensations = steps.contains { $0.compensation != nil }
         return steps.map { step in
             var spec = step.spec
             if hasCompensations, spec.saga == nil { spec.saga = .ownWorkflow }
-            spec.dependencies.parents = step.parents.map { ids[$0] } + spec.dependencies.parents
+            spec.dependencies.parents = step.parents.map { stepIDs[$0] } + spec.dependencies.parents
             spec.workflow = WorkflowPart(
                 workflow: workflow, ref: step.ref, role: .step, compensation: step.compensation)
             return spec
@@ -118,7 +119,7 @@ public struct WorkflowDraft: Sendable, Hashable {
 }
 
 public enum WorkflowSubmissionOutcome: Sendable, Hashable {
-    /// The workflow's root task, followed by its tasks in the order of the steps.
+    /// The workflow was accepted. The list holds its root task, followed by its tasks in the order of the steps.
     case accepted([AcceptedTask])
     /// An identical request with the same idempotency key was already accepted as this workflow.
     case repeated(TaskID)
@@ -133,7 +134,7 @@ public struct WorkflowSnapshot: Sendable, Hashable {
     public var root: TaskSnapshot
     /// The workflow's tasks, in the order in which they were accepted.
     public var tasks: [TaskSnapshot]
-    /// The step that caused the workflow to fail. Nil until that is decided.
+    /// The step that caused the workflow to fail. Nil if no step has failed the workflow.
     public var failedBy: TaskID?
 
     public init(root: TaskSnapshot, tasks: [TaskSnapshot], failedBy: TaskID?) {
@@ -142,7 +143,7 @@ public struct WorkflowSnapshot: Sendable, Hashable {
         self.failedBy = failedBy
     }
 
-    /// The task IDs of the workflow's steps, by ref.
+    /// The task IDs of the workflow's steps, keyed by step name (ref).
     public var refs: [String: TaskID] {
         let steps = tasks.filter { $0.spec.workflow?.isStep == true }
         return Dictionary(steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
@@ -151,25 +152,28 @@ public struct WorkflowSnapshot: Sendable, Hashable {
 
 /// The outcome of adding tasks to a workflow.
 public enum WorkflowExtensionOutcome: Sendable, Hashable {
-    /// The IDs of the new tasks, in the order of the steps.
+    /// The tasks were added. The list holds their IDs in the order of the steps.
     case accepted([TaskID])
     case rejected(SubmissionRejection, step: Int?)
     case unknownTaskTypes([String], nearest: String?)
     /// The workflow no longer accepts tasks (HTTP 409).
     case closed
-    /// Another request has added a step with one of these refs in the meantime (HTTP 409).
+    /// Another request has concurrently added a step with the same name (ref) as one of the new steps (HTTP 409).
     case refConflict
     /// The workflow would exceed its limit on steps or groups (HTTP 422).
     case tooLarge
 }
 
 extension WorkflowService {
-    /// Returns task IDs by ref for all ungrouped steps of a workflow, and for those grouped steps that `refs` names.
-    public func stepIDs(_ refs: [String], of id: TaskID) async throws(TaskLookupError) -> [String: TaskID] {
+    /// Returns the task IDs of a workflow's steps, keyed by step name (ref). The result includes all ungrouped steps,
+    /// but only those grouped steps that are listed in `refs`.
+    public func stepIDsByRef(includingRefs refs: [String], inWorkflow id: TaskID) async throws(TaskLookupError)
+        -> [String: TaskID]
+    {
         let workflow = try await workflow(id)
         let known = workflow.refs
         guard !workflow.root.groups.isEmpty else { return known }
-        return known.merging(try await groupStepIDs(forRefs: refs.filter { known[$0] == nil }, inWorkflow: id)) {
+        return known.merging(try await idsOfGroupedSteps(named: refs.filter { known[$0] == nil }, inWorkflow: id)) {
             first, _ in first
         }
     }

@@ -1,12 +1,12 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// A workflow's step counts and blocking tasks, which workflow lists show instead of all tasks.
+/// A summary of a workflow for list views: its step counts, and the tasks that block it.
 public struct WorkflowProgress: Sendable, Hashable {
     public var id: TaskID
     public var steps: StepCounts
-    /// The tasks that may be blocking the workflow, most serious first. The owner does not know all workers, so the
-    /// node that serves the request determines whether a ready task is unserved.
+    /// The tasks that may be blocking the workflow, most serious first. The workflow's owner does not know all workers,
+    /// so the node that serves the request marks the ready tasks that no worker can run.
     public var blockers: [WorkflowBlocker]
 
     public init(id: TaskID, steps: StepCounts, blockers: [WorkflowBlocker]) {
@@ -53,8 +53,8 @@ public struct StepCounts: Sendable, Hashable {
 
 /// A task that keeps its workflow from progressing, and the reason why.
 public struct WorkflowBlocker: Sendable, Hashable {
-    /// The reasons, most serious first. The raw values are part of the peer protocol, and the case names are part of
-    /// the HTTP API.
+    /// The reasons why a task can block its workflow, most serious first. The raw values are part of the peer protocol,
+    /// and the case names are part of the HTTP API.
     public enum Reason: UInt8, Sendable, CaseIterable {
         case failed = 1
         case retrying, unserved, paused, breaker, limit, moving, running, free, delayed, others
@@ -66,7 +66,7 @@ public struct WorkflowBlocker: Sendable, Hashable {
     public var name: String
     public var taskType: String
     public var queue: String
-    /// A human-readable line of at most `Limits.workflowBlockerBytes`.
+    /// A one-line, human-readable description of the reason, at most `Limits.workflowBlockerBytes` long.
     public var text: String
 
     public init(_ reason: Reason, task: TaskID, name: String, taskType: String, queue: String, text: String) {
@@ -79,7 +79,7 @@ public struct WorkflowBlocker: Sendable, Hashable {
     }
 
     /// Formats a state and its last error, such as `failed, PaymentError: card expired`.
-    public static func formatState(_ state: String, after failure: TaskFailure?) -> String {
+    public static func formatState(_ state: String, lastFailure failure: TaskFailure?) -> String {
         guard let failure else { return state }
         let cause = ErrorCause(of: failure).cause
         return "\(state), \(failure.type)" + (cause.isEmpty ? "" : ": \(cause)")

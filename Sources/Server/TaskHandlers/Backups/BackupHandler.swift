@@ -17,9 +17,12 @@ public final class BackupHandler: TaskHandler {
     private let directory: String
     private let client: OutboundHTTP
     private let secrets: SecretDirectory?
-    /// The node's service. It is set after initialization, because the node is constructed from its handlers.
+    /// The service of the node that runs this handler. Nil until `connect(to:)` is called, because the handlers must be
+    /// created before the node.
     private let service = Mutex<(any ClusterService)?>(nil)
 
+    /// Creates the handler.
+    ///
     /// - Parameter directory: The root directory of all backup files.
     public init(directory: String, client: OutboundHTTP, secrets: SecretDirectory?) {
         self.directory = directory
@@ -39,14 +42,14 @@ public final class BackupHandler: TaskHandler {
             throw fields.fieldError(other, isUpload ? "cannot be combined with \"url\"" : "requires \"url\"")
         }
         let first = try await fetchPage(after: nil)
-        let name = try BackupName(first)
+        let name = try BackupName(firstPage: first)
         var sink: any BackupSink =
             isUpload
             ? try UploadBackupSink(name, fields, attempt, client, secrets)
             : try DirectoryBackupSink(name, fields, attempt, below: directory)
         var (page, bytes) = (first, 0)
         while true {
-            try await sink.add(page.lines)
+            try await sink.appendLines(page.lines)
             bytes += page.lines.count
             guard let next = page.next else { break }
             page = try await self.fetchPage(after: next)
@@ -54,14 +57,14 @@ public final class BackupHandler: TaskHandler {
         let last = page.lines.dropLast().split(separator: 0x0A).last ?? []
         let result: [OrderedJSON.Member] = [
             .init("name", .string(name.text)), .init("node", .string(attempt.node.rawValue)),
-            .init("bytes", .integer(Int64(bytes))), try await sink.finish(),
+            .init("bytes", .integer(Int64(bytes))), try await sink.finishAndDescribeLocation(),
             .init("contents", try JSONParser.parse(Array(last))),
         ]
         return OrderedJSON.object(result).bytes
     }
 
-    /// Fetches one page of the backup. Retries during a failover, because a new attempt would restart from the first
-    /// page.
+    /// Fetches one page of the backup; `cursor` is nil for the first page. Retries while the cluster is unavailable,
+    /// because failing the attempt would restart the backup from the first page.
     private func fetchPage(after cursor: String?) async throws -> BackupPage {
         guard let service = service.withLock({ $0 }) else {
             throw Self.backupError("backups can run only inside a node process")
@@ -90,9 +93,9 @@ public final class BackupHandler: TaskHandler {
 
 /// A destination for the pages of one backup.
 protocol BackupSink {
-    mutating func add(_ lines: [UInt8]) async throws
+    mutating func appendLines(_ lines: [UInt8]) async throws
     /// Completes the backup, and returns the result field that describes where it was stored.
-    mutating func finish() async throws -> OrderedJSON.Member
+    mutating func finishAndDescribeLocation() async throws -> OrderedJSON.Member
 }
 
 /// The file name of a backup, such as `apus-CLUSTER-20260131T235959.123Z.ndjson`. A cluster's backups sort
@@ -103,7 +106,7 @@ struct BackupName {
     let prefix: String
     let text: String
 
-    init(_ first: BackupPage) throws(HandlerError) {
+    init(firstPage first: BackupPage) throws(HandlerError) {
         let head = try Fields(
             try JSONParser.parse(Array(first.lines.prefix { $0 != 0x0A })), at: "the first line",
             known: ["kind", "version", "cluster", "started_at"])

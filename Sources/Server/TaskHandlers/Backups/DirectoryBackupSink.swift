@@ -38,7 +38,8 @@ final class DirectoryBackupSink: BackupSink {
                     """,
                 isRetryable: false)
         }
-        file = try Descriptor(open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600), "create", temporary)
+        file = try Descriptor(
+            open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600), action: "create", errorLocation: temporary)
     }
 
     /// Removes the temporary file, so that a failed attempt leaves nothing behind.
@@ -49,27 +50,34 @@ final class DirectoryBackupSink: BackupSink {
             && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-" || $0 == "_") }
     }
 
-    func add(_ lines: [UInt8]) async throws {
-        try await OffloadPool.shared.run { [file, temporary] _ in try file.write(lines, temporary) }
+    func appendLines(_ lines: [UInt8]) async throws {
+        try await OffloadPool.shared.run { [file, temporary] _ in try file.write(lines, errorLocation: temporary) }
     }
 
-    func finish() async throws -> OrderedJSON.Member {
+    func finishAndDescribeLocation() async throws -> OrderedJSON.Member {
         let final = "\(path)/\(name.text)"
         try await OffloadPool.shared.run { [file, temporary, path, name, keep] _ in
-            guard fdatasync(file.number) == 0 else { throw Descriptor.errnoError("sync", temporary) }
-            guard rename(temporary, final) == 0 else { throw Descriptor.errnoError("rename", temporary) }
-            let directory = try Descriptor(open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), "open", path)
-            guard DurableFile.sync(openDirectory: directory.number) == 0 else {
-                throw Descriptor.errnoError("sync", path)
+            guard fdatasync(file.number) == 0 else {
+                throw Descriptor.errnoError(failedAction: "sync", errorLocation: temporary)
             }
-            try Self.removeOldBackups(path, before: name, keeping: keep)
+            guard rename(temporary, final) == 0 else {
+                throw Descriptor.errnoError(failedAction: "rename", errorLocation: temporary)
+            }
+            let directory = try Descriptor(
+                open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), action: "open", errorLocation: path)
+            guard DurableFile.sync(openDirectory: directory.number) == 0 else {
+                throw Descriptor.errnoError(failedAction: "sync", errorLocation: path)
+            }
+            try Self.removeOldBackups(inDirectory: path, olderThan: name, keepingCount: keep)
         }
         return .init("file", .string(final))
     }
 
-    /// Removes the cluster's oldest backups, and temporary files left by killed nodes. Always keeps the new backup,
-    /// even if clocks are skewed.
-    private static func removeOldBackups(_ path: String, before name: BackupName, keeping keep: Int?) throws {
+    /// Removes this cluster's oldest backups so that `keep` backups remain; nil keeps all of them. The new backup
+    /// `name` is always kept, even if clocks are skewed. Also removes temporary files that killed nodes left behind.
+    private static func removeOldBackups(inDirectory path: String, olderThan name: BackupName, keepingCount keep: Int?)
+        throws
+    {
         let all = try FileManager.default.contentsOfDirectory(atPath: path).sorted()
         let older = all.filter { $0.hasPrefix(name.prefix) && $0.hasSuffix(BackupName.suffix) && $0 < name.text }
         var filesToRemove = keep.map { Array(older.dropLast($0 - 1)) } ?? []
@@ -81,7 +89,7 @@ final class DirectoryBackupSink: BackupSink {
             }
         }
         for file in filesToRemove where unlink("\(path)/\(file)") != 0 && errno != ENOENT {
-            throw Descriptor.errnoError("remove", "\(path)/\(file)")
+            throw Descriptor.errnoError(failedAction: "remove", errorLocation: "\(path)/\(file)")
         }
     }
 }

@@ -29,7 +29,7 @@ struct UploadBackupSink: BackupSink {
         self.attempt = attempt
         self.client = client
         self.secrets = secrets
-        // Validate the payload before exporting the rest of the cluster.
+        // Build a request now to validate the payload before the rest of the backup is exported.
         _ = try makeRequest()
     }
 
@@ -44,7 +44,7 @@ struct UploadBackupSink: BackupSink {
         return (try HTTPRequest(attempt, payload.bytes, &attemptSecrets), attemptSecrets.mask)
     }
 
-    mutating func add(_ lines: [UInt8]) async throws {
+    mutating func appendLines(_ lines: [UInt8]) async throws {
         if url.contains("{part}"), body.count >= Self.partBytes { try await uploadPart() }
         guard body.count + lines.count <= Self.maxBodyBytes else {
             throw HandlerError(
@@ -59,7 +59,7 @@ struct UploadBackupSink: BackupSink {
         body += lines
     }
 
-    mutating func finish() async throws -> OrderedJSON.Member {
+    mutating func finishAndDescribeLocation() async throws -> OrderedJSON.Member {
         try await uploadPart()
         return .init("parts", .integer(Int64(parts)))
     }
@@ -68,7 +68,8 @@ struct UploadBackupSink: BackupSink {
         let (request, mask) = try makeRequest()
         var headers = request.headers
         if !headers.contains(.contentType) { headers[.contentType] = "application/x-ndjson" }
-        // The key is the task's ID, so a server could mistake the second part for a retry of the first.
+        // Omit the idempotency key. It is the task's ID for every part, so a server could mistake the second part for a
+        // retry of the first.
         headers[.idempotencyKey] = nil
         let limit = Duration.milliseconds(Int64(attempt.spec.timeout))
         let response = try await client.send(.put, request.address, headers, body, within: limit)

@@ -33,17 +33,22 @@ struct ForEachHandler: TaskHandler {
         guard let type = try fields.string("task_type") else {
             throw fields.fieldError("task_type", "is required; set it to the type of the tasks to create")
         }
-        let items = try await resolveItems(fields, attempt)
+        let items = try await loadItemsToIterate(from: fields, attempt: attempt)
         var tasks = items.enumerated().map { index, item in
-            ChildTask(ref: Self.childRef("\(index)", of: workflow.ref), taskType: type, payload: item.bytes)
+            ChildTask(
+                ref: Self.childStepName(suffix: "\(index)", parentStepName: workflow.ref), taskType: type,
+                payload: item.bytes)
         }
         var then = try fields.string("then").map {
-            ChildTask(ref: Self.childRef("then", of: workflow.ref), taskType: $0, payload: Array("null".utf8))
+            ChildTask(
+                ref: Self.childStepName(suffix: "then", parentStepName: workflow.ref), taskType: $0,
+                payload: Array("null".utf8))
         }
         let requiresGroup = tasks.count >= Limits.workflowTasks || then != nil && tasks.count > Limits.dependencies
         var ids: [TaskID] = []
-        if let group = try groupName(fields) ?? (requiresGroup ? workflow.ref : nil) {
-            // Check all payloads before adding any task, because earlier batches would already run.
+        if let group = try groupName(in: fields) ?? (requiresGroup ? workflow.ref : nil) {
+            // Check all payloads before adding any task, because earlier batches would already be running when a later
+            // batch failed.
             if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
                 throw HandlerError.invalidPayload(
                     """
@@ -53,13 +58,13 @@ struct ForEachHandler: TaskHandler {
             }
             for place in tasks.indices { tasks[place].group = group }
             for batch in tasks.splitIntoBatches(
-                within: Self.batchBound, cost: { $0.payload.count + Self.taskOverheadBytes })
+                within: Self.batchBound, byteSize: { $0.payload.count + Self.taskOverheadBytes })
             {
                 ids += try await addBatch(Array(batch), to: workflow)
                 attempt.reportProgress(
                     Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
             }
-            // Add the final task last, or it could start when an incomplete group has finished.
+            // Add the `then` task last. Otherwise, it could start as soon as the batches added so far had finished.
             then?.afterGroup = group
             if let then { ids += try await addBatch([then], to: workflow) }
         } else {
@@ -74,8 +79,8 @@ struct ForEachHandler: TaskHandler {
     /// An upper bound on the size of a task without its payload, including names and keys.
     private static let taskOverheadBytes = 2048
 
-    /// Adds a batch of tasks, retrying while the owner is still busy with earlier batches, so that the task does not
-    /// lose an attempt.
+    /// Adds a batch of tasks to the workflow. Retries while the owner is still busy with earlier batches, so that a
+    /// temporary error does not fail the `for_each` attempt.
     private func addBatch(_ batch: [ChildTask], to workflow: WorkflowAccess) async throws -> [TaskID] {
         for pause in HandlerLimits.batchRetryDelays {
             do throws(HandlerError) {
@@ -88,7 +93,7 @@ struct ForEachHandler: TaskHandler {
         return try await workflow.addChildTasks(batch)
     }
 
-    private func groupName(_ fields: Fields) throws(HandlerError) -> String? {
+    private func groupName(in fields: Fields) throws(HandlerError) -> String? {
         guard let name = try fields.string("group") else { return nil }
         guard (1...Limits.nameBytes).contains(name.utf8.count) else {
             throw fields.fieldError("group", "must be 1 to \(Limits.nameBytes) bytes long, got \(name.utf8.count)")
@@ -98,7 +103,7 @@ struct ForEachHandler: TaskHandler {
 
     /// Returns the deterministic name of a child step. A shortened name includes a digest, which keeps long names with
     /// a common prefix distinct.
-    static func childRef(_ suffix: String, of step: String) -> String {
+    static func childStepName(suffix: String, parentStepName step: String) -> String {
         let whole = "\(step)-\(suffix)"
         guard whole.utf8.count > Limits.nameBytes else { return whole }
         let digest = SHA256.digest(of: Array(step.utf8)).prefix(4).map { String($0, radix: 16) }.joined()
@@ -108,11 +113,11 @@ struct ForEachHandler: TaskHandler {
         return start + tail
     }
 
-    private func resolveItems(_ fields: Fields, _ attempt: TaskAttempt) async throws -> [OrderedJSON] {
+    private func loadItemsToIterate(from fields: Fields, attempt: TaskAttempt) async throws -> [OrderedJSON] {
         let from = try fields.string("from")
         if let given = fields.value("items") {
             guard from == nil else { throw fields.fieldError("from", "cannot be combined with \"items\"") }
-            return try arrayItems(given, "payload.items")
+            return try arrayElements(of: given, errorLocation: "payload.items")
         }
         guard attempt.parents.count == 1, let parent = attempt.parents.first else {
             throw fields.fieldError(
@@ -123,14 +128,16 @@ struct ForEachHandler: TaskHandler {
             throw HandlerError.invalidPayload("dependency \(parent.id) returned no result")
         }
         let value = try JSONParser.parse(result)
-        guard let from else { return try arrayItems(value, "the result of task \(parent.id)") }
+        guard let from else { return try arrayElements(of: value, errorLocation: "the result of task \(parent.id)") }
         guard case .object(let members) = value, let member = members.last(where: { $0.name == from }) else {
             throw HandlerError.invalidPayload("the result of task \(parent.id) has no field \"\(from)\"")
         }
-        return try arrayItems(member.value, "field \"\(from)\" in the result of task \(parent.id)")
+        return try arrayElements(
+            of: member.value, errorLocation: "field \"\(from)\" in the result of task \(parent.id)")
     }
 
-    private func arrayItems(_ value: OrderedJSON, _ place: String) throws(HandlerError) -> [OrderedJSON] {
+    private func arrayElements(of value: OrderedJSON, errorLocation place: String) throws(HandlerError) -> [OrderedJSON]
+    {
         guard case .array(let items) = value else {
             throw .invalidPayload("\(place) is \(value.kind), expected an array")
         }

@@ -23,7 +23,7 @@ struct GatherHandler: TaskHandler {
                 let parent = ParentTask(
                     id: step.id, status: step.outcome?.end.name, result: step.outcome?.result,
                     resultBytes: Int(step.outcome?.resultBytes ?? 0))
-                try await appendParentResult(parent, called: step.ref, of: attempt, to: &json)
+                try await appendParentResult(parent, stepName: step.ref, of: attempt, to: &json)
             }
             cursor = page.next
         } while cursor != nil
@@ -31,7 +31,7 @@ struct GatherHandler: TaskHandler {
     }
 
     private func appendParentResult(
-        _ parent: ParentTask, called ref: String? = nil, of attempt: TaskAttempt, to json: inout [UInt8]
+        _ parent: ParentTask, stepName ref: String? = nil, of attempt: TaskAttempt, to json: inout [UInt8]
     ) async throws {
         if json.last != UInt8(ascii: "[") { json.append(UInt8(ascii: ",")) }
         let result = try await attempt.result(of: parent)

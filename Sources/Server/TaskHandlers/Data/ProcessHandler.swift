@@ -11,7 +11,10 @@ struct ProcessHandler: TaskHandler {
     let taskType = "process"
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        guard let text = try await OffloadPool.shared.run({ flag in try Self.encodedTextCounts(attempt.payload, flag) })
+        guard
+            let text = try await OffloadPool.shared.run({ cancellation in
+                try Self.textStatisticsJSON(forPayload: attempt.payload, cancellation: cancellation)
+            })
         else {
             return try await DataHandler().run(attempt)
         }
@@ -19,7 +22,9 @@ struct ProcessHandler: TaskHandler {
     }
 
     /// Returns the encoded counts for a string payload, or nil if the payload is not a string.
-    private static func encodedTextCounts(_ payload: [UInt8], _ flag: CancellationFlag) throws -> [UInt8]? {
+    private static func textStatisticsJSON(forPayload payload: [UInt8], cancellation: CancellationFlag) throws
+        -> [UInt8]?
+    {
         guard case .string(let text) = try JSONParser.parse(payload) else { return nil }
         var lines: Int64 = 0
         var words: Int64 = 0
@@ -27,7 +32,7 @@ struct ProcessHandler: TaskHandler {
         var isInLine = false
         var isInWord = false
         for character in text {
-            if characters % 4096 == 0 { try flag.throwIfCancelled() }
+            if characters % 4096 == 0 { try cancellation.throwIfCancelled() }
             characters += 1
             if !character.isWhitespace, !isInWord { words += 1 }
             isInWord = !character.isWhitespace

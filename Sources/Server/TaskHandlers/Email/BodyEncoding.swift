@@ -17,10 +17,11 @@ enum BodyEncoding {
         let bytes = Array(normal.joined(separator: [0x0D, 0x0A]))
         // Quoted-printable needs three bytes per escaped byte, and base64 needs four bytes for every three.
         let escapes = bytes.count { $0 > 0x7E || $0 == UInt8(ascii: "=") }
-        return escapes * 6 < bytes.count ? ("quoted-printable", quotedPrintable(normal)) : ("base64", base64(bytes))
+        return escapes * 6 < bytes.count
+            ? ("quoted-printable", quotedPrintable(normal)) : ("base64", base64Lines(of: bytes))
     }
 
-    static func base64(_ bytes: [UInt8]) -> String {
+    static func base64Lines(of bytes: [UInt8]) -> String {
         Data(bytes).base64EncodedString(options: [
             .lineLength76Characters, .endLineWithCarriageReturn, .endLineWithLineFeed,
         ])
@@ -49,7 +50,7 @@ enum BodyEncoding {
                 let isBlank = byte == 0x20 || byte == 0x09
                 let isLast = position == line.count - 1
                 let isPlain = (0x21...0x7E).contains(byte) && byte != UInt8(ascii: "=") || isBlank && !isLast
-                let unit = isPlain ? [byte] : escape(byte)
+                let unit = isPlain ? [byte] : quotedPrintableEscape(of: byte)
                 // Leave space for the "=" of a soft line break, except at the end of a line.
                 if length + unit.count > (isLast ? 76 : 75) {
                     output += "=\r\n".utf8
@@ -63,7 +64,7 @@ enum BodyEncoding {
         return String(decoding: output, as: UTF8.self)
     }
 
-    private static func escape(_ byte: UInt8) -> [UInt8] {
+    private static func quotedPrintableEscape(of byte: UInt8) -> [UInt8] {
         let digits = Array("0123456789ABCDEF".utf8)
         return [UInt8(ascii: "="), digits[Int(byte >> 4)], digits[Int(byte & 15)]]
     }

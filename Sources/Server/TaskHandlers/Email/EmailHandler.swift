@@ -32,12 +32,12 @@ struct EmailHandler: TaskHandler {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let json = try await OffloadPool.shared.run { _ in try JSONParser.parse(attempt.payload) }
-        let files = try await fetchAttachments(of: json, attempt)
-        guard let server else { return try await writeToOutbox(json, files, attempt) }
+        let files = try await fetchAttachments(of: json, attempt: attempt)
+        guard let server else { return try await writeToOutbox(payload: json, attachedFiles: files, attempt: attempt) }
         let (payload, id, message, mask) = try await OffloadPool.shared.run { [secrets] _ in
             var attemptSecrets = AttemptSecrets(secrets, for: attempt)
             let payload = try EmailPayload(json, files: files) { value, location throws(HandlerError) in
-                try attemptSecrets.resolve(value, at: location, for: .email)
+                try attemptSecrets.resolveSecret(value, atPayloadPath: location, for: .email)
             }
             var withoutBcc = payload
             withoutBcc.bcc = []
@@ -46,7 +46,7 @@ struct EmailHandler: TaskHandler {
                 payload, writer.messageID, try Self.requireWithinSizeLimit(writer.encodeMessage()), attemptSecrets.mask
             )
         }
-        try await mask.maskingErrors { try await server.send(message, payload) }
+        try await mask.maskingErrors { try await server.send(message, toRecipientsOf: payload) }
         let recipients = payload.to.count + payload.cc.count + payload.bcc.count
         return OrderedJSON.object([
             .init("message_id", .string(id)), .init("server", .string(server.description)),
@@ -55,11 +55,10 @@ struct EmailHandler: TaskHandler {
     }
 
     /// Fetches the attached cluster files. Throws as soon as their total size exceeds the message size limit.
-    private func fetchAttachments(of payload: OrderedJSON, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile]
-    {
+    private func fetchAttachments(of payload: OrderedJSON, attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
         var files: [TaskID: StoredFile] = [:]
         var bytes = 0
-        for id in EmailPayload.storedFiles(of: payload) {
+        for id in EmailPayload.attachedFileIDs(in: payload) {
             if files[id] == nil { files[id] = try await attempt.requireCluster().fetchFile(id) }
             bytes += files[id]?.bytes.count ?? 0
             guard bytes <= HandlerLimits.messageBytes else {
@@ -83,7 +82,9 @@ struct EmailHandler: TaskHandler {
         return message
     }
 
-    private func writeToOutbox(_ json: OrderedJSON, _ files: [TaskID: StoredFile], _ attempt: TaskAttempt) async throws
+    private func writeToOutbox(
+        payload json: OrderedJSON, attachedFiles files: [TaskID: StoredFile], attempt: TaskAttempt
+    ) async throws
         -> [UInt8]
     {
         try await OffloadPool.shared.run { flag in

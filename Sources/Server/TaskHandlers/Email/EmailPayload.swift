@@ -30,25 +30,27 @@ struct EmailPayload: Sendable {
     /// Resolves a secret reference in a header value. Receives the reference and its location in the payload.
     typealias SecretResolver = (OrderedJSON, String) throws(HandlerError) -> String
 
-    /// - Parameter files: The cluster files that `storedFiles` lists for this payload.
+    /// Decodes and validates an email payload.
+    ///
+    /// - Parameter files: The contents of the cluster files whose IDs `attachedFileIDs(in:)` returns for this payload.
     init(_ payload: OrderedJSON, files: [TaskID: StoredFile], resolveSecret: SecretResolver) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: [
                 "to", "cc", "bcc", "from", "reply_to", "subject", "text", "body", "html", "attachments", "headers",
             ])
-        to = try Self.parseMailboxes("to", fields)
-        cc = try Self.parseMailboxes("cc", fields)
-        bcc = try Self.parseMailboxes("bcc", fields)
+        to = try Self.parseMailboxes(inField: "to", of: fields)
+        cc = try Self.parseMailboxes(inField: "cc", of: fields)
+        bcc = try Self.parseMailboxes(inField: "bcc", of: fields)
         let count = to.count + cc.count + bcc.count
         guard count > 0 else { throw fields.fieldError("to", "is required unless cc or bcc is set") }
         guard count <= HandlerLimits.recipients else {
             throw .invalidPayload("payload has \(count) recipients, but the limit is \(HandlerLimits.recipients)")
         }
         from = try Mailbox(try fields.string("from") ?? "apus@localhost", at: "payload.from")
-        replyTo = try Self.parseMailboxes("reply_to", fields)
+        replyTo = try Self.parseMailboxes(inField: "reply_to", of: fields)
         subject = try fields.string("subject") ?? ""
-        try Self.validateHeaderValue(subject, "payload.subject")
+        try Self.validateHeaderValue(subject, errorLocation: "payload.subject")
         guard fields.value("text") == nil || fields.value("body") == nil else {
             throw fields.fieldError("body", "is an alias for text; specify only one of them")
         }
@@ -56,24 +58,25 @@ struct EmailPayload: Sendable {
         html = try fields.string("html")
         attachments = []
         for (index, value) in try fields.array("attachments", upTo: HandlerLimits.attachments).enumerated() {
-            attachments.append(try Self.parseAttachment(value, files, at: "payload.attachments[\(index)]"))
+            attachments.append(
+                try Self.parseAttachment(value, storedFiles: files, errorLocation: "payload.attachments[\(index)]"))
         }
         headers = try Self.parseHeaders(fields, resolveSecret)
     }
 
-    private static func parseMailboxes(_ name: String, _ fields: Fields) throws(HandlerError) -> [Mailbox] {
+    private static func parseMailboxes(inField name: String, of fields: Fields) throws(HandlerError) -> [Mailbox] {
         if case .string(let text) = fields.value(name) {
-            return try Mailbox.parseList(text, at: "\(fields.location).\(name)")
+            return try Mailbox.parseList(text, errorLocation: "\(fields.location).\(name)")
         }
         var mailboxes: [Mailbox] = []
         for (index, text) in try fields.strings(name, upTo: HandlerLimits.recipients).enumerated() {
-            mailboxes += try Mailbox.parseList(text, at: "\(fields.location).\(name)[\(index)]")
+            mailboxes += try Mailbox.parseList(text, errorLocation: "\(fields.location).\(name)[\(index)]")
         }
         return mailboxes
     }
 
     /// Throws if a header value is too long or contains control characters, which could inject another header.
-    private static func validateHeaderValue(_ value: String, _ location: String) throws(HandlerError) {
+    private static func validateHeaderValue(_ value: String, errorLocation location: String) throws(HandlerError) {
         guard value.utf8.count <= HandlerLimits.headerBytes else {
             throw .invalidPayload("\(location) is longer than \(HandlerLimits.headerBytes) bytes")
         }
@@ -84,7 +87,7 @@ struct EmailPayload: Sendable {
 
     /// Returns the IDs of the cluster files that a payload attaches. Ignores invalid fields, which `init` reports
     /// later.
-    static func storedFiles(of payload: OrderedJSON) -> [TaskID] {
+    static func attachedFileIDs(in payload: OrderedJSON) -> [TaskID] {
         func member(_ name: String, of value: OrderedJSON) -> OrderedJSON? {
             guard case .object(let members) = value else { return nil }
             return members.first { $0.name == name }?.value
@@ -97,12 +100,12 @@ struct EmailPayload: Sendable {
     }
 
     private static func parseAttachment(
-        _ value: OrderedJSON, _ files: [TaskID: StoredFile], at location: String
+        _ value: OrderedJSON, storedFiles files: [TaskID: StoredFile], errorLocation location: String
     ) throws(HandlerError) -> Attachment {
         let fields = try Fields(value, at: location, known: ["filename", "content_type", "content_base64", "file_id"])
         let file = try fields.fileID().flatMap { files[$0] }
         let filename = try fields.requireValue("filename", try fields.string("filename") ?? file?.name)
-        try validateHeaderValue(filename, "\(location).filename")
+        try validateHeaderValue(filename, errorLocation: "\(location).filename")
         guard (1...HandlerLimits.displayNameBytes).contains(filename.utf8.count), filename != ".", filename != "..",
             !filename.contains("/"), !filename.contains("\\")
         else {
@@ -168,7 +171,7 @@ struct EmailPayload: Sendable {
             case .object: text = try resolveSecret(member.value, location)
             default: throw .invalidPayload("\(location) is \(member.value.kind), expected a string")
             }
-            try validateHeaderValue(text, location)
+            try validateHeaderValue(text, errorLocation: location)
             headers.append(Header(name: member.name, value: text))
         }
         return headers

@@ -8,14 +8,17 @@ enum HeaderEncoding {
     /// The maximum length of a line that contains encoded words (RFC 2047, section 2).
     static let encodedLineLength = 76
 
-    /// Encodes a free-text header such as `Subject`. ASCII text is folded at spaces, and other text becomes encoded
-    /// words. A long word, such as a message ID in `References`, gets its own line.
+    /// Encodes a free-text header such as `Subject`. ASCII text is folded at spaces, and other text becomes RFC 2047
+    /// encoded words. A long word, such as a message ID in `References`, gets its own line.
     static func unstructuredHeader(_ name: String, _ value: String) -> String {
         let words = value.split(separator: " ", omittingEmptySubsequences: false)
         let isPlain =
             value.utf8.allSatisfy { (0x20...0x7E).contains($0) } && !value.contains("=?") && value.first != " "
             && value.last != " " && words.allSatisfy { name.utf8.count + $0.utf8.count + 2 <= maxLineLength }
-        guard isPlain else { return foldHeaderLines("\(name):", encodedWords(value, after: name.utf8.count + 2)) }
+        guard isPlain else {
+            return foldHeaderLines(
+                nameAndColon: "\(name):", encodedWords: mimeEncodedWords(of: value, startColumn: name.utf8.count + 2))
+        }
         var lines = ["\(name):"]
         var length = name.utf8.count + 1
         for (index, word) in words.enumerated() {
@@ -36,7 +39,7 @@ enum HeaderEncoding {
         var length = header.utf8.count
         for (index, mailbox) in mailboxes.enumerated() {
             let comma = index + 1 < mailboxes.count ? "," : ""
-            for part in unbreakableParts(of: mailbox, comma) {
+            for part in unbreakableParts(of: mailbox, trailingSeparator: comma) {
                 if length + 1 + part.utf8.count > encodedLineLength, length > name.utf8.count + 1 {
                     header += "\r\n"
                     length = 0
@@ -48,25 +51,27 @@ enum HeaderEncoding {
         return header + "\r\n"
     }
 
-    /// Returns the parts of a mailbox that must each stay on one line.
-    private static func unbreakableParts(of mailbox: Mailbox, _ comma: String) -> [String] {
+    /// Splits a formatted mailbox into parts. A header can be folded between the parts, but not within one.
+    private static func unbreakableParts(of mailbox: Mailbox, trailingSeparator comma: String) -> [String] {
         guard !mailbox.name.isEmpty else { return [mailbox.address + comma] }
         return encodedDisplayName(mailbox.name) + ["<\(mailbox.address)>\(comma)"]
     }
 
     private static func encodedDisplayName(_ name: String) -> [String] {
         let isASCII = name.utf8.allSatisfy { (0x20...0x7E).contains($0) }
-        guard isASCII, name.utf8.count <= 60, !name.contains("=?") else { return encodedWords(name, after: lineLength) }
+        guard isASCII, name.utf8.count <= 60, !name.contains("=?") else {
+            return mimeEncodedWords(of: name, startColumn: lineLength)
+        }
         if name.utf8.allSatisfy({ Mailbox.isAtomCharacter($0) || $0 == 0x20 }), !name.contains("  ") { return [name] }
         let escaped = name.replacing("\\", with: "\\\\").replacing("\"", with: "\\\"")
         return ["\"\(escaped)\""]
     }
 
-    /// Encodes `text` as encoded words of at most 75 characters, without splitting a character.
+    /// Encodes `text` as RFC 2047 encoded words of at most 75 characters each, without splitting a character.
     ///
-    /// - Parameter column: The column at which the first word starts. If too little fits there, the word is sized for
-    ///   the next line.
-    private static func encodedWords(_ text: String, after column: Int) -> [String] {
+    /// - Parameter column: The column at which the first word starts. If little space remains on that line, the first
+    ///   word is sized for the next line instead.
+    private static func mimeEncodedWords(of text: String, startColumn column: Int) -> [String] {
         // An encoded word has 12 characters of overhead, and base64 needs 4 characters per 3 bytes.
         func encodedWordByteCapacity(lineLength length: Int) -> Int {
             (min(length, encodedLineLength - 1) - 12) / 4 * 3
@@ -89,15 +94,16 @@ enum HeaderEncoding {
         return words
     }
 
-    /// Puts each encoded word on its own line, with the first after the header name if it fits. Decoders ignore the
-    /// line breaks between them.
-    private static func foldHeaderLines(_ start: String, _ words: [String]) -> String {
+    /// Returns a header with each RFC 2047 encoded word on its own line. The first word follows the header name if it
+    /// fits. Decoders ignore the line breaks between encoded words.
+    private static func foldHeaderLines(nameAndColon start: String, encodedWords words: [String]) -> String {
         let fits = start.utf8.count + 1 + (words.first?.utf8.count ?? 0) <= encodedLineLength
         return start + (fits ? " " : "\r\n ") + words.joined(separator: "\r\n ") + "\r\n"
     }
 
-    /// Encodes a parameter of a structured header on its own lines (RFC 2045 and RFC 2231). The result is `;\r\n
-    /// name="value"` if possible, and otherwise percent-encoded, in numbered sections if it exceeds one line.
+    /// Encodes a header parameter, such as an attachment's file name, starting on a new line (RFC 2045 and RFC 2231). A
+    /// short ASCII value is quoted. Any other value is percent-encoded, and split into numbered sections if it exceeds
+    /// one line.
     static func encodedParameter(_ name: String, _ value: String) -> String {
         let isASCII = value.utf8.allSatisfy { (0x20...0x7E).contains($0) }
         let escaped = value.replacing("\\", with: "\\\\").replacing("\"", with: "\\\"")

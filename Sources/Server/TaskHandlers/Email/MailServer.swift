@@ -51,13 +51,14 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
     public var description: String { url }
     public var customMirror: Mirror { Mirror(self, children: []) }
 
-    /// The path of the configured CA file if it is unreadable. Nil if it is readable or none is configured.
+    /// The path of the configured CA file, if that file cannot be read. Nil if the file is readable or no file is
+    /// configured.
     public var unreadableCertificates: String? {
         certificates.flatMap { access($0, R_OK) == 0 ? nil : $0 }
     }
 
-    /// Sends a message to the server, for either all of its recipients or none.
-    func send(_ message: [UInt8], _ payload: EmailPayload) async throws {
+    /// Sends a message through the server. If the server rejects any recipient, the message is sent to none of them.
+    func send(_ message: [UInt8], toRecipientsOf payload: EmailPayload) async throws {
         func mailServerError(_ reason: String, isRetryable: Bool = true) -> HandlerError {
             HandlerError(type: "mail_server", message: "\(self): \(reason)", isRetryable: isRetryable)
         }

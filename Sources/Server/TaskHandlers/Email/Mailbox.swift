@@ -24,7 +24,7 @@ struct Mailbox: Hashable, Sendable {
         while trimmed.last == " " { trimmed.removeLast() }
         if trimmed.last == ">", let open = trimmed.lastIndex(of: "<") {
             address = String(trimmed[trimmed.index(after: open)...].dropLast())
-            guard let name = Self.displayName(trimmed[..<open]) else {
+            guard let name = Self.parseDisplayName(trimmed[..<open]) else {
                 throw invalidMailboxError("the display name is not quoted correctly")
             }
             self.name = name
@@ -42,7 +42,7 @@ struct Mailbox: Hashable, Sendable {
     ///
     /// A comma or semicolon is a separator only after a complete address, so `Doe, Ann <ann@example.com>` is one
     /// mailbox.
-    static func parseList(_ text: String, at location: String) throws(HandlerError) -> [Mailbox] {
+    static func parseList(_ text: String, errorLocation location: String) throws(HandlerError) -> [Mailbox] {
         var parts = [""]
         var isQuoted = false
         var isEscaped = false
@@ -62,7 +62,7 @@ struct Mailbox: Hashable, Sendable {
     }
 
     /// Returns the trimmed and unquoted display name, or nil if its quotes are unbalanced.
-    private static func displayName(_ text: Substring) -> String? {
+    private static func parseDisplayName(_ text: Substring) -> String? {
         var text = text
         while text.first == " " { text.removeFirst() }
         while text.last == " " { text.removeLast() }

@@ -28,7 +28,8 @@ struct MessageWriter {
 
         var content = body
         if !payload.attachments.isEmpty {
-            content = multipart("mixed", [content] + payload.attachments.map(attachmentPart))
+            content = encodeMultipart(
+                mimeSubtype: "mixed", parts: [content] + payload.attachments.map(encodeAttachmentPart))
         }
         return Array((headers + content).utf8)
     }
@@ -36,28 +37,33 @@ struct MessageWriter {
     /// The MIME body: a single text or HTML part, or both as alternatives with the preferred HTML part last.
     private var body: String {
         switch (payload.text, payload.html) {
-        case (let text?, let html?): multipart("alternative", [textPart("plain", text), textPart("html", html)])
-        case (nil, let html?): textPart("html", html)
-        case (let text, nil): textPart("plain", text ?? "")
+        case (let text?, let html?):
+            encodeMultipart(
+                mimeSubtype: "alternative",
+                parts: [
+                    encodeTextPart(mimeSubtype: "plain", text: text), encodeTextPart(mimeSubtype: "html", text: html),
+                ])
+        case (nil, let html?): encodeTextPart(mimeSubtype: "html", text: html)
+        case (let text, nil): encodeTextPart(mimeSubtype: "plain", text: text ?? "")
         }
     }
 
-    private func textPart(_ subtype: String, _ text: String) -> String {
+    private func encodeTextPart(mimeSubtype subtype: String, text: String) -> String {
         var (encoding, lines) = BodyEncoding.encodeText(text)
         if encoding == "7bit", lines.contains("=_") {
-            (encoding, lines) = ("base64", BodyEncoding.base64(Array(lines.utf8)))
+            (encoding, lines) = ("base64", BodyEncoding.base64Lines(of: Array(lines.utf8)))
         }
         return "Content-Type: text/\(subtype); charset=utf-8\r\nContent-Transfer-Encoding: \(encoding)\r\n\r\n\(lines)"
     }
 
-    private func attachmentPart(_ attachment: EmailPayload.Attachment) -> String {
+    private func encodeAttachmentPart(_ attachment: EmailPayload.Attachment) -> String {
         "Content-Type: \(attachment.contentType)\(HeaderEncoding.encodedParameter("name", attachment.filename))\r\n"
             + "Content-Disposition: attachment\(HeaderEncoding.encodedParameter("filename", attachment.filename))\r\n"
             + "Content-Transfer-Encoding: base64\r\n\r\n"
-            + BodyEncoding.base64(attachment.content)
+            + BodyEncoding.base64Lines(of: attachment.content)
     }
 
-    private func multipart(_ subtype: String, _ parts: [String]) -> String {
+    private func encodeMultipart(mimeSubtype subtype: String, parts: [String]) -> String {
         let boundary = "=_\(subtype)_\(task)"
         let delimited = parts.map { "--\(boundary)\r\n\($0)\r\n" }.joined()
         return "Content-Type: multipart/\(subtype);\r\n boundary=\"\(boundary)\"\r\n\r\n\(delimited)--\(boundary)--\r\n"

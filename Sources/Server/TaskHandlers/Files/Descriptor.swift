@@ -6,19 +6,20 @@ import Foundation
 final class Descriptor: Sendable {
     let number: Int32
 
-    /// Takes ownership of the result of `open`, or throws if it is negative. Must be called immediately after `open`,
-    /// while `errno` is valid.
-    init(_ number: Int32, _ action: String, _ location: String) throws(HandlerError) {
-        guard number >= 0 else { throw Self.errnoError(action, location) }
+    /// Takes ownership of the file descriptor that `openChild` returned, or throws if `openChild` failed. Must be called
+    /// immediately after `openChild`, while `errno` is valid. `action` and `errorLocation` are used only in the error
+    /// message.
+    init(_ number: Int32, action: String, errorLocation: String) throws(HandlerError) {
+        guard number >= 0 else { throw Self.errnoError(failedAction: action, errorLocation: errorLocation) }
         self.number = number
     }
 
-    /// Errors from `close` are ignored, because written data has already been synced.
+    /// Closes the descriptor. Errors from `close` are ignored, because written data has already been synced.
     deinit { close(number) }
 
     /// Returns a handler error for the current `errno`. Errors such as a wrong path are permanent, and others, such as
     /// a full disk, are retryable.
-    static func errnoError(_ action: String, _ location: String) -> HandlerError {
+    static func errnoError(failedAction action: String, errorLocation: String) -> HandlerError {
         let code = errno
         let isPermanent = [ENOENT, ENOTDIR, ELOOP, EISDIR, ENAMETOOLONG, EACCES, EPERM, ENXIO].contains(code)
         let hint =
@@ -29,26 +30,32 @@ final class Descriptor: Sendable {
             default: ""
             }
         return HandlerError(
-            type: "file_error", message: "could not \(action) \(location): \(String(cString: strerror(code)))\(hint)",
+            type: "file_error",
+            message: "could not \(action) \(errorLocation): \(String(cString: strerror(code)))\(hint)",
             isRetryable: !isPermanent)
     }
 
-    /// Opens the entry `name` in this directory.
-    func open(_ name: String, _ flags: Int32, mode: mode_t, _ location: String) throws(HandlerError) -> Descriptor {
-        try Descriptor(openat(number, name, flags, mode), "open", "\(location) (\(name))")
+    /// Opens the file or subdirectory `name` inside the directory that this descriptor refers to.
+    func openChild(named name: String, flags: Int32, mode: mode_t, errorLocation: String) throws(HandlerError)
+        -> Descriptor
+    {
+        try Descriptor(openat(number, name, flags, mode), action: "open", errorLocation: "\(errorLocation) (\(name))")
     }
 
-    func regularFileSize(_ location: String) throws(HandlerError) -> Int {
+    func regularFileSize(errorLocation: String) throws(HandlerError) -> Int {
         var status = stat()
-        guard fstat(number, &status) == 0 else { throw Self.errnoError("stat", location) }
+        guard fstat(number, &status) == 0 else {
+            throw Self.errnoError(failedAction: "stat", errorLocation: errorLocation)
+        }
         guard status.st_mode & S_IFMT == S_IFREG else {
-            throw HandlerError(type: "file_error", message: "\(location) is not a regular file", isRetryable: false)
+            throw HandlerError(
+                type: "file_error", message: "\(errorLocation) is not a regular file", isRetryable: false)
         }
         return Int(status.st_size)
     }
 
     /// Reads `count` bytes at `offset`. Returns fewer only at the end of the file.
-    func read(_ count: Int, at offset: Int, _ location: String) throws(HandlerError) -> [UInt8] {
+    func read(byteCount count: Int, atOffset offset: Int, errorLocation: String) throws(HandlerError) -> [UInt8] {
         var length = 0
         let bytes = [UInt8](unsafeUninitializedCapacity: count) { buffer, initialized in
             while length < count {
@@ -60,13 +67,13 @@ final class Descriptor: Sendable {
             }
             initialized = max(length, 0)
         }
-        guard length >= 0 else { throw Self.errnoError("read", location) }
+        guard length >= 0 else { throw Self.errnoError(failedAction: "read", errorLocation: errorLocation) }
         return bytes
     }
 
-    /// Reads to the end of the file. Enforces `limit` again, because the file may have grown since its size was
-    /// checked.
-    func read(upTo limit: Int, _ location: String) throws(HandlerError) -> [UInt8] {
+    /// Reads to the end of the file, and throws if that takes more than `limit` bytes. The file may have grown since
+    /// the caller checked its size.
+    func readToEnd(maxBytes limit: Int, errorLocation: String) throws(HandlerError) -> [UInt8] {
         var bytes: [UInt8] = []
         var chunk = [UInt8](repeating: 0, count: 1 << 18)
         while true {
@@ -74,23 +81,23 @@ final class Descriptor: Sendable {
             if count == 0 { return bytes }
             if count < 0 {
                 if errno == EINTR { continue }
-                throw Self.errnoError("read", location)
+                throw Self.errnoError(failedAction: "read", errorLocation: errorLocation)
             }
             bytes += chunk[..<count]
             guard bytes.count <= limit else {
                 throw HandlerError(
-                    type: "too_large", message: "\(location) grew beyond \(limit) bytes", isRetryable: false)
+                    type: "too_large", message: "\(errorLocation) grew beyond \(limit) bytes", isRetryable: false)
             }
         }
     }
 
-    func write(_ bytes: [UInt8], _ location: String) throws(HandlerError) {
+    func write(_ bytes: [UInt8], errorLocation: String) throws(HandlerError) {
         var remaining = bytes[...]
         while !remaining.isEmpty {
             let count = remaining.withUnsafeBytes { Foundation.write(number, $0.baseAddress, $0.count) }
             if count < 0 {
                 if errno == EINTR { continue }
-                throw Self.errnoError("write", location)
+                throw Self.errnoError(failedAction: "write", errorLocation: errorLocation)
             }
             remaining = remaining.dropFirst(count)
         }

@@ -7,10 +7,10 @@ import ApusTaskExecution
 enum RunRecord {
     static let fieldName = "count_file"
 
-    /// Records a run if the otherwise opaque payload has a `count_file` field. A payload that does not contain that
-    /// string is not parsed.
+    /// Appends a run record if the attempt's payload has a `count_file` field. To save time, a payload is parsed only
+    /// if it contains that field name.
     static func appendIfRequested(for attempt: TaskAttempt) async throws {
-        guard contains(attempt.payload, Array("\"\(fieldName)\"".utf8)),
+        guard containsSubsequence(in: attempt.payload, matching: Array("\"\(fieldName)\"".utf8)),
             case .object(let members) = try JSONParser.parse(attempt.payload),
             let value = members.first(where: { $0.name == fieldName })?.value
         else { return }
@@ -26,11 +26,11 @@ enum RunRecord {
         let line = Array("\(attempt.id) \(attempt.token) \(attempt.node)\n".utf8)
         try await OffloadPool.shared.run { _ in
             try WorkDirectory(attempt.workDirectory).append(
-                line, to: name, at: "payload.\(fieldName)", upTo: HandlerLimits.recordFileBytes)
+                line, to: name, errorLocation: "payload.\(fieldName)", maxFileBytes: HandlerLimits.recordFileBytes)
         }
     }
 
-    private static func contains(_ bytes: [UInt8], _ pattern: [UInt8]) -> Bool {
+    private static func containsSubsequence(in bytes: [UInt8], matching pattern: [UInt8]) -> Bool {
         guard bytes.count >= pattern.count else { return false }
         return (0...bytes.count - pattern.count).contains { start in
             bytes[start] == pattern[0] && bytes[start..<start + pattern.count].elementsEqual(pattern)

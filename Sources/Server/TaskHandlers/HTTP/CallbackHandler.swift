@@ -29,7 +29,7 @@ struct CallbackHandler: TaskHandler {
         }
         let members = try JSONParser.rawMembers(of: attempt.payload)
         guard let message = members["message"], let url = members["url"],
-            // Dropped: the attempt fails with its own error.
+            // Dropped: a URL parsing error; the attempt fails with an invalid-payload error instead.
             case .string(let text) = try JSONParser.parse(Array(url)), let address = try? WebAddress(text)
         else {
             throw HandlerError.invalidPayload(
@@ -40,7 +40,7 @@ struct CallbackHandler: TaskHandler {
         let seconds = RetryAfter.now.milliseconds / 1000
         let headers: HTTPFields = [
             .contentType: "application/json", .userAgent: "apus/1", .webhookID: id, .webhookTimestamp: "\(seconds)",
-            .webhookSignature: secrets.signature(id: id, timestamp: seconds, body: body),
+            .webhookSignature: secrets.signatureHeader(messageID: id, unixSeconds: seconds, body: body),
         ]
         let limit = Duration.milliseconds(Int64(TaskSpec.deliveryTimeout)) - .seconds(1)
         let response = try await client.send(.post, address, headers, body, within: limit)
@@ -52,7 +52,7 @@ struct CallbackHandler: TaskHandler {
                     + (text.isEmpty ? "" : ": \(text)"),
                 isRetryable: response.status != 410,
                 retryAfter: [429, 502, 503, 504].contains(response.status)
-                    ? RetryAfter.parse(response.headers, now: RetryAfter.now) : nil)
+                    ? RetryAfter.parseDelay(from: response.headers, now: RetryAfter.now) : nil)
         }
         return Array("{\"status\":\(response.status)}".utf8)
     }

@@ -25,14 +25,15 @@ public actor EndpointWorker {
     private let service: any ClusterService
     private let client: OutboundHTTP
     private let secrets: WebhookSecrets?
-    /// The worker name used for lease requests. A worker can hold at most `Limits.leasesPerWorker` leases, so this
-    /// worker switches to a new name before the leases held for receivers reach that limit.
+    /// The worker name used for lease requests. Tasks that an endpoint accepted with HTTP 202 keep their leases, so
+    /// this worker switches to a new name before those leases reach `Limits.leasesPerWorker`.
     private var name: NodeName
     private let logger: Logger
     /// The most recently logged reason why no tasks can be delivered. Nil if there is none.
     private var blocker: String?
-    /// The request in progress for each held lease. The value is nil if the receiver responded with 202.
-    private var held: [WorkerLease: Task<Void, Never>?] = [:]  // Bound: the cluster's unfinished tasks.
+    /// The HTTP request in progress for each held lease. The value is nil if the endpoint responded with 202 and will
+    /// report the outcome later.
+    private var held: [WorkerLease: Task<Void, Never>?] = [:]  // Bound: at most one entry per unfinished task in the cluster.
 
     public init(at service: any ClusterService, client: OutboundHTTP, secrets: WebhookSecrets?, logger: Logger) {
         self.logger = logger
@@ -47,7 +48,7 @@ public actor EndpointWorker {
         NodeName("push-\(String(UInt64.random(in: 0...UInt64.max), radix: 36))") ?? service.nodeName
     }
 
-    private func leases(of name: NodeName) -> [WorkerLease] {
+    private func leases(ofWorker name: NodeName) -> [WorkerLease] {
         held.keys.filter { $0.holder.name == name }.sorted { $0.description < $1.description }
     }
 
@@ -57,7 +58,7 @@ public actor EndpointWorker {
         while !Task.isCancelled {
             let types = (service.settings.lastSeen?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
             guard let secrets, !types.isEmpty || !held.isEmpty else {
-                logBlocker(
+                logDeliveryProblemIfChanged(
                     types.isEmpty
                         ? nil
                         : """
@@ -67,51 +68,56 @@ public actor EndpointWorker {
                 await Task.sleepUntilElapsedOrCancelled(for: HandlerLimits.endpointInterval)
                 continue
             }
-            if leases(of: name).count + HandlerLimits.concurrentEndpointRequests > Limits.leasesPerWorker {
+            if leases(ofWorker: name).count + HandlerLimits.concurrentEndpointRequests > Limits.leasesPerWorker {
                 name = Self.makeWorkerName(at: service)
             }
             for former in Set(held.keys.map(\.holder.name)).subtracting([name]).sorted() {
-                await acquireLeases(
-                    LeaseRequest(worker: former, taskTypes: [], limit: 0, heldLeases: leases(of: former)), secrets)
+                await tryLeaseAndStartTasks(
+                    LeaseRequest(worker: former, taskTypes: [], limit: 0, heldLeases: leases(ofWorker: former)),
+                    signingWith: secrets)
             }
-            let ours = leases(of: name)
+            let ours = leases(ofWorker: name)
             let freeSlots = HandlerLimits.concurrentEndpointRequests - held.values.count { $0 != nil }
             // Keep the long poll short, because the set of task types with endpoints can change.
             let request = LeaseRequest(
                 worker: name, taskTypes: types, limit: types.isEmpty ? 0 : ours.count + max(0, freeSlots),
                 wait: HandlerLimits.endpointInterval, heldLeases: ours)
-            if await !acquireLeases(request, secrets) {
+            if await !tryLeaseAndStartTasks(request, signingWith: secrets) {
                 await Task.sleepUntilElapsedOrCancelled(for: HandlerLimits.endpointInterval)
             }
         }
-        await drainRequests()
+        await awaitOrReleaseOutstandingRequests()
     }
 
     /// Sends a lease request and starts the leased tasks. Returns false if the node cannot currently lease tasks.
-    @discardableResult private func acquireLeases(_ request: LeaseRequest, _ secrets: WebhookSecrets) async -> Bool {
+    @discardableResult private func tryLeaseAndStartTasks(_ request: LeaseRequest, signingWith secrets: WebhookSecrets)
+        async -> Bool
+    {
         var request = request
         request.isForEndpoints = true
         switch await service.workers.leaseTasks(request) {
         case .tasks(let tasks, let stopped):
-            logBlocker(nil)
+            logDeliveryProblemIfChanged(nil)
             for stopped in stopped { held.removeValue(forKey: stopped.lease)??.cancel() }
-            for task in tasks { held[task.lease] = .some(Task { await runTask(task, secrets) }) }
+            for task in tasks { held[task.lease] = .some(Task { await runTask(task, signingWith: secrets) }) }
             return true
         case .tooManyTypes:
-            logBlocker("the limit on task types has been reached; delete unused ones with DELETE /api/task-types/TYPE")
-        case .unavailable(let reason): logBlocker(reason)
+            logDeliveryProblemIfChanged(
+                "the limit on task types has been reached; delete unused ones with DELETE /api/task-types/TYPE")
+        case .unavailable(let reason): logDeliveryProblemIfChanged(reason)
         }
         return false
     }
 
-    /// Logs why no tasks can be delivered, unless the reason is unchanged.
-    private func logBlocker(_ blocker: String?) {
+    /// Logs why no tasks can be delivered, unless the same reason was logged last. Nil clears the reason without
+    /// logging.
+    private func logDeliveryProblemIfChanged(_ blocker: String?) {
         defer { self.blocker = blocker }
         guard let blocker, blocker != self.blocker else { return }
         logger.warning("this node cannot deliver tasks to HTTP endpoints", metadata: ["reason": "\(blocker)"])
     }
 
-    private func drainRequests() async {
+    private func awaitOrReleaseOutstandingRequests() async {
         let deadline = ContinuousClock.now + HandlerLimits.endpointShutdownTimeout
         while held.contains(where: { $0.value != nil }), .now < deadline {
             // Sleep in a new task, because this task is cancelled and would return immediately.
@@ -122,10 +128,10 @@ public actor EndpointWorker {
         _ = await service.workers.reportOutcomes(unfinished.keys.map { ($0, .released) })
     }
 
-    private func runTask(_ task: LeasedTask, _ secrets: WebhookSecrets) async {
+    private func runTask(_ task: LeasedTask, signingWith secrets: WebhookSecrets) async {
         let outcome: LeaseOutcome
         do {
-            guard let result = try await callEndpoint(task, secrets) else {
+            guard let result = try await postToEndpoint(task, signingWith: secrets) else {
                 if held[task.lease] != nil { held[task.lease] = .some(nil) }
                 return
             }
@@ -149,9 +155,9 @@ public actor EndpointWorker {
 
     /// Posts a task to its endpoint and returns the result. Returns nil if the receiver responded with 202 and will
     /// report the outcome later.
-    private func callEndpoint(_ task: LeasedTask, _ secrets: WebhookSecrets) async throws -> [UInt8]? {
+    private func postToEndpoint(_ task: LeasedTask, signingWith secrets: WebhookSecrets) async throws -> [UInt8]? {
         let (id, token) = ("\(task.lease.attempt.id)", task.lease.attempt.token)
-        // Dropped: the type has no valid endpoint any more, so the lease is released.
+        // Dropped: a URL parsing error; the lease is released, as for a type without an endpoint.
         guard let text = service.settings.lastSeen?.typeSettings(named: task.spec.type).endpoint,
             let address = try? WebAddress(text)
         else {
@@ -160,7 +166,7 @@ public actor EndpointWorker {
         let seconds = RetryAfter.now.milliseconds / 1000
         var headers: HTTPFields = [
             .contentType: "application/json", .userAgent: "apus/1", .webhookID: id, .webhookTimestamp: "\(seconds)",
-            .webhookSignature: secrets.signature(id: id, timestamp: seconds, body: task.spec.payload),
+            .webhookSignature: secrets.signatureHeader(messageID: id, unixSeconds: seconds, body: task.spec.payload),
             .idempotencyKey: id, .fencingToken: "\(token)", .taskType: task.spec.type, .taskLease: "\(task.lease)",
         ]
         if let trace = task.spec.labels["traceparent"] { headers[.traceParent] = trace }
@@ -180,7 +186,7 @@ public actor EndpointWorker {
                     isRetryable: false)
             }
             if response.body.isEmpty { return Array("null".utf8) }
-            return JSONParser.taskResult(from: response.body)
+            return JSONParser.taskResultJSON(fromOutput: response.body)
         default:
             let text = String(decoding: response.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
             throw HandlerError(
@@ -188,7 +194,7 @@ public actor EndpointWorker {
                 message: "POST \(address.withoutQuery) returned HTTP \(response.status)"
                     + (text.isEmpty ? "" : ": \(text)"),
                 isRetryable: [408, 425, 429].contains(response.status) || response.status >= 500,
-                retryAfter: RetryAfter.parse(response.headers, now: RetryAfter.now))
+                retryAfter: RetryAfter.parseDelay(from: response.headers, now: RetryAfter.now))
         }
     }
 }

@@ -61,7 +61,7 @@ struct HTTPHandler: TaskHandler {
             }
             guard [301, 302, 303, 307, 308].contains(response.status),
                 let location = response.headers[.location]
-            else { throw Self.statusError(response, request) }
+            else { throw Self.unexpectedStatusError(for: response, to: request) }
             redirects += 1
             guard redirects <= HandlerLimits.redirects else {
                 throw HandlerError(
@@ -69,20 +69,23 @@ struct HTTPHandler: TaskHandler {
                     message: "stopped at \(request.address.withoutQuery) after \(HandlerLimits.redirects) redirects",
                     isRetryable: false)
             }
-            request.followRedirect(response.status, to: try Self.redirectTarget(location, of: request))
+            request.followRedirect(
+                statusCode: response.status, to: try Self.redirectTarget(locationHeader: location, of: request))
         }
     }
 
-    private static func redirectTarget(_ location: String, of request: HTTPRequest) throws(HandlerError) -> WebAddress {
-        func redirectError(_ what: String) -> HandlerError {
+    private static func redirectTarget(locationHeader location: String, of request: HTTPRequest) throws(HandlerError)
+        -> WebAddress
+    {
+        func redirectError(_ problem: String) -> HandlerError {
             HandlerError(
                 type: "redirect_refused",
-                message: "cannot follow the redirect from \(request.address.withoutQuery): the target URL \(what)",
+                message: "cannot follow the redirect from \(request.address.withoutQuery): the target URL \(problem)",
                 isRetryable: false)
         }
         let next: WebAddress
         do throws(WebAddress.Invalid) {
-            next = try request.address.resolvingRedirect(location)
+            next = try request.address.resolvingRedirect(toLocation: location)
         } catch {
             throw redirectError(error.description)
         }
@@ -92,7 +95,7 @@ struct HTTPHandler: TaskHandler {
         return next
     }
 
-    private static func statusError(_ response: OutboundResponse, _ request: HTTPRequest) -> HandlerError {
+    private static func unexpectedStatusError(for response: OutboundResponse, to request: HTTPRequest) -> HandlerError {
         let text = String(decoding: response.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
         let isRetryable = [408, 409, 425, 429].contains(response.status) || response.status >= 500
         return HandlerError(
@@ -100,7 +103,7 @@ struct HTTPHandler: TaskHandler {
             message: "\(request.method.rawValue) \(request.address.withoutQuery) returned HTTP \(response.status)"
                 + (text.isEmpty ? "" : ": \(text)"), isRetryable: isRetryable,
             retryAfter: [429, 503].contains(response.status)
-                ? RetryAfter.parse(response.headers, now: RetryAfter.now) : nil)
+                ? RetryAfter.parseDelay(from: response.headers, now: RetryAfter.now) : nil)
     }
 
     private static func encodeResult(_ response: OutboundResponse, _ mask: SecretMask) -> [UInt8] {
@@ -111,7 +114,7 @@ struct HTTPHandler: TaskHandler {
             size += name.utf8.count + value.utf8.count
             guard size <= HandlerLimits.responseHeaderBytes else { break }
             if let known = headers.firstIndex(where: { $0.name == name }) {
-                headers[known].value = combinedHeaderValue(headers[known].value, value, name)
+                headers[known].value = combinedHeaderValue(headers[known].value, appending: value, headerName: name)
             } else {
                 headers.append(.init(name, .string(value)))
             }
@@ -134,7 +137,9 @@ struct HTTPHandler: TaskHandler {
 
     /// Combines the values of a repeated header field. `set-cookie` values become an array, because they contain commas
     /// (RFC 9110, section 5.3).
-    private static func combinedHeaderValue(_ first: OrderedJSON, _ next: String, _ name: String) -> OrderedJSON {
+    private static func combinedHeaderValue(_ first: OrderedJSON, appending next: String, headerName name: String)
+        -> OrderedJSON
+    {
         switch first {
         case .string(let text) where name != "set-cookie": .string(text + ", " + next)
         case .array(let values): .array(values + [.string(next)])
@@ -146,6 +151,6 @@ struct HTTPHandler: TaskHandler {
         guard !response.isTruncated, let type = response.headers[.contentType] else { return false }
         let name = type.prefix { $0 != ";" }.lowercased()
         guard name.hasPrefix("application/json") || name.hasSuffix("+json") else { return false }
-        return (try? JSONParser.parse(response.body)) != nil  // Dropped: a parse error means that the body is not JSON.
+        return (try? JSONParser.parse(response.body)) != nil  // Dropped: a JSON parsing error, which only means that the body is not JSON.
     }
 }

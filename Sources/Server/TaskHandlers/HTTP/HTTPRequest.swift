@@ -17,12 +17,14 @@ struct HTTPRequest {
     private static let methods: [HTTPTypes.HTTPRequest.Method] = [
         .get, .head, .post, .put, .patch, .delete, .options,
     ]
-    /// The framing and connection headers, which the HTTP client sets itself.
+    /// The framing and connection headers, which a payload cannot set because the HTTP client sets them itself.
     private static let reservedHeaders: Set<String> = [
         "host", "content-length", "transfer-encoding", "connection", "upgrade", "te", "trailer", "keep-alive", "expect",
         "proxy-authorization", "proxy-connection",
     ]
 
+    /// Decodes and validates the request that an attempt's payload describes.
+    ///
     /// - Parameter payload: The attempt's payload, with result placeholders already substituted.
     init(_ attempt: TaskAttempt, _ payload: [UInt8], _ secrets: inout AttemptSecrets) throws(HandlerError) {
         let fields = try Fields(
@@ -65,11 +67,11 @@ struct HTTPRequest {
                 expected?.append(Int(status))
             }
         }
-        try readHeaders(fields, &secrets)
-        addDefaultHeaders(attempt, isJSON: json != nil && body != nil)
+        try addPayloadHeaders(from: fields, secrets: &secrets)
+        addDefaultHeaders(for: attempt, hasJSONBody: json != nil && body != nil)
     }
 
-    private mutating func readHeaders(_ fields: Fields, _ secrets: inout AttemptSecrets) throws(HandlerError) {
+    private mutating func addPayloadHeaders(from fields: Fields, secrets: inout AttemptSecrets) throws(HandlerError) {
         guard let value = fields.value("headers") else { return }
         guard case .object(let members) = value else {
             throw fields.fieldError("headers", "is \(value.kind), expected an object of strings")
@@ -91,7 +93,8 @@ struct HTTPRequest {
             switch member.value {
             case .string(let literal): text = literal
             case .object:
-                text = try secrets.resolve(member.value, at: "\(fields.location).\(location)", for: .http(address))
+                text = try secrets.resolveSecret(
+                    member.value, atPayloadPath: "\(fields.location).\(location)", for: .http(address))
                 limit = HandlerLimits.secretHeaderBytes
                 secretHeaders.append(name)
             default: throw fields.fieldError(location, "is \(member.value.kind), expected a string")
@@ -112,19 +115,23 @@ struct HTTPRequest {
         }
     }
 
-    private mutating func addDefaultHeaders(_ attempt: TaskAttempt, isJSON: Bool) {
-        func addHeader(_ name: HTTPField.Name, _ value: String) { if !headers.contains(name) { headers[name] = value } }
-        addHeader(.userAgent, "apus/1")
-        addHeader(.accept, "*/*")
+    private mutating func addDefaultHeaders(for attempt: TaskAttempt, hasJSONBody: Bool) {
+        func addHeaderIfAbsent(_ name: HTTPField.Name, _ value: String) {
+            if !headers.contains(name) { headers[name] = value }
+        }
+        addHeaderIfAbsent(.userAgent, "apus/1")
+        addHeaderIfAbsent(.accept, "*/*")
         // The idempotency key lets a receiver detect retries, and the fencing token lets it order attempts.
-        addHeader(.idempotencyKey, "\(attempt.id)")
+        addHeaderIfAbsent(.idempotencyKey, "\(attempt.id)")
         headers[.fencingToken] = "\(attempt.token)"
-        if let trace = attempt.spec.labels["traceparent"] { addHeader(.traceParent, trace) }
-        if body != nil { addHeader(.contentType, isJSON ? "application/json" : "text/plain; charset=utf-8") }
+        if let trace = attempt.spec.labels["traceparent"] { addHeaderIfAbsent(.traceParent, trace) }
+        if body != nil {
+            addHeaderIfAbsent(.contentType, hasJSONBody ? "application/json" : "text/plain; charset=utf-8")
+        }
     }
 
     /// Updates the request to follow a redirect to `next`.
-    mutating func followRedirect(_ status: Int, to next: WebAddress) {
+    mutating func followRedirect(statusCode status: Int, to next: WebAddress) {
         // As in other clients, only 307 and 308 always preserve the method and the body (RFC 9110, section 15.4).
         if status == 303 && method != .head || (301...302).contains(status) && method == .post {
             method = .get

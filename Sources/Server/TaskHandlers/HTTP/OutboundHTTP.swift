@@ -27,26 +27,26 @@ public final class OutboundHTTP: Sendable {
     /// - Throws: `HandlerError` if there is no response, or `CancellationError`.
     func send(
         _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ headers: HTTPFields, _ body: [UInt8]?,
-        within limit: Duration
+        within timeout: Duration
     ) async throws -> OutboundResponse {
         do throws(TransferError) {
-            // Check a numeric address up front. This needs no connection attempt, and a reused connection would skip
-            // the address filter.
+            // Check a literal IP address before sending. This avoids a connection attempt, and also covers a reused
+            // connection, which skips the address filter.
             if let numeric = SocketIP(address.host), let reason = policy.rejectionReason(of: numeric) {
                 throw .refused(address: address.host, reason: reason)
             }
             return try await client.send(
                 OutboundRequest(
-                    method, address.description, headers: headers, body: body, timeout: limit,
+                    method, address.description, headers: headers, body: body, timeout: timeout,
                     maxResponseBytes: HandlerLimits.responseBytes))
         } catch {
             if case .cancelled = error { throw CancellationError() }
-            throw Self.handlerError(error, method, address, limit)
+            throw Self.handlerError(for: error, method: method, address: address, timeout: timeout)
         }
     }
 
     private static func handlerError(
-        _ error: TransferError, _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ limit: Duration
+        for error: TransferError, method: HTTPTypes.HTTPRequest.Method, address: WebAddress, timeout: Duration
     ) -> HandlerError {
         let what = "\(method.rawValue) \(address.withoutQuery)"
         func unreachableError(_ reason: String) -> HandlerError {
@@ -61,7 +61,7 @@ public final class OutboundHTTP: Sendable {
         case .timedOut:
             return HandlerError(
                 type: "http_timeout",
-                message: "\(what): no response within \(Double(limit.milliseconds) / 1000)s", isRetryable: true)
+                message: "\(what): no response within \(Double(timeout.milliseconds) / 1000)s", isRetryable: true)
         case .unknownHost: return unreachableError("cannot resolve the host name")
         case .unreachable(let reason), .insecure(let reason), .broken(let reason): return unreachableError(reason)
         case .cancelled: return unreachableError("the node is shutting down")

@@ -19,14 +19,15 @@ public enum OutboundPolicy: String, Sendable, CaseIterable {
     case `public`
     case any
 
-    /// Returns why connections to `address` are forbidden, or nil if they are allowed. The text completes a sentence
-    /// that starts with the address.
+    /// Returns why connections to `address` are forbidden, or nil if they are allowed. The text is meant to follow the
+    /// address in a message, as in "is a loopback address".
     func rejectionReason(of address: SocketIP) -> String? {
-        address.bytes.count == 4 ? rejectionReason(v4: address.bytes) : rejectionReason(v6: address.bytes)
+        address.bytes.count == 4
+            ? rejectionReason(ofIPv4Address: address.bytes) : rejectionReason(ofIPv6Address: address.bytes)
     }
 
     /// Returns why a 4-byte IPv4 address is forbidden, or nil if it is allowed.
-    func rejectionReason(v4 bytes: [UInt8]) -> String? {
+    func rejectionReason(ofIPv4Address bytes: [UInt8]) -> String? {
         if self == .any { return nil }
         switch (bytes[0], bytes[1], bytes[2], bytes[3]) {
         case (169, 254, _, _): return "is a link-local address"
@@ -42,9 +43,9 @@ public enum OutboundPolicy: String, Sendable, CaseIterable {
     }
 
     /// Returns why a 16-byte IPv6 address is forbidden, or nil if it is allowed.
-    func rejectionReason(v6 bytes: [UInt8]) -> String? {
+    func rejectionReason(ofIPv6Address bytes: [UInt8]) -> String? {
         if self == .any { return nil }
-        if let inner = Self.embeddedIPv4(in: bytes) { return rejectionReason(v4: inner) }
+        if let inner = Self.embeddedIPv4(in: bytes) { return rejectionReason(ofIPv4Address: inner) }
         switch (bytes[0], bytes[1]) {
         case (0xFE, 0x80...0xBF): return "is a link-local address"
         // The metadata service of AWS.

@@ -17,7 +17,7 @@ enum ResultPlaceholders {
         guard let fill = members["fill"], fill.elementsEqual("true".utf8) else { return attempt.payload }
         var results: [Int: [UInt8]] = [:]
         for path in PayloadTemplate(attempt.payload).placeholderPaths {
-            guard let number = dependencyIndex(path, of: attempt.parents.count) else {
+            guard let number = dependencyIndex(inPlaceholderPath: path, dependencyCount: attempt.parents.count) else {
                 throw HandlerError.invalidPayload(
                     "cannot resolve {{\(path)}} in the payload (dependencies with results: "
                         + "\(attempt.parents.count)); use {{result...}} for a single dependency, or "
@@ -30,10 +30,11 @@ enum ResultPlaceholders {
             if filled.count > 1 { filled.append(UInt8(ascii: ",")) }
             filled += OrderedJSON.string(name).bytes + [UInt8(ascii: ":")]
             let limit = Limits.resultBytes - filled.count
-            let part = try PayloadTemplate(Array(value)).rendered(upTo: limit) { path throws(HandlerError) in
+            let part = try PayloadTemplate(Array(value)).rendered(maxBytes: limit) { path throws(HandlerError) in
                 let steps = path.split(separator: ".").dropFirst(path.hasPrefix("results") ? 2 : 1)
-                guard let number = dependencyIndex(path, of: attempt.parents.count), let result = results[number],
-                    let value = JSONPullParser.value(at: steps, in: result)
+                guard let number = dependencyIndex(inPlaceholderPath: path, dependencyCount: attempt.parents.count),
+                    let result = results[number],
+                    let value = JSONPullParser.rawValue(atPath: steps, in: result)
                 else {
                     throw .invalidPayload(
                         "the payload refers to {{\(path)}}, which does not exist in the dependency's result")
@@ -55,7 +56,7 @@ enum ResultPlaceholders {
     }
 
     /// Returns the index of the dependency that a placeholder refers to, or nil if there is no such dependency.
-    private static func dependencyIndex(_ path: String, of count: Int) -> Int? {
+    private static func dependencyIndex(inPlaceholderPath path: String, dependencyCount count: Int) -> Int? {
         let steps = path.split(separator: ".")
         if steps.first == "result" { return count == 1 ? 0 : nil }
         guard steps.first == "results", steps.count > 1, let number = Int(steps[1]) else { return nil }
@@ -64,7 +65,7 @@ enum ResultPlaceholders {
 
     private static func percentEncoded(_ value: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
         var text = String(decoding: value, as: UTF8.self)
-        // Dropped: a value that is not a JSON string is used verbatim.
+        // Dropped: a JSON parsing error; the value is then used verbatim, like any value that is not a string.
         if case .string(let content)? = try? JSONParser.parse(Array(value)) { text = content }
         return OrderedJSON.string(text.urlEscaped).bytes[...]
     }

@@ -51,11 +51,11 @@ public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, Cust
         return prefix + Data(bytes).base64EncodedString()
     }
 
-    /// Returns the value of the `webhook-signature` header.
+    /// Returns the value of the `webhook-signature` header, which has one signature per secret.
     ///
-    /// - Parameter timestamp: The time in seconds since 1970.
-    func signature(id: String, timestamp: Int64, body: [UInt8]) -> String {
-        let signed = Array("\(id).\(timestamp).".utf8) + body
+    /// - Parameter unixSeconds: The message's timestamp, in seconds since 1970.
+    func signatureHeader(messageID: String, unixSeconds: Int64, body: [UInt8]) -> String {
+        let signed = Array("\(messageID).\(unixSeconds).".utf8) + body
         return keys.map { key in
             let code = SHA256.authenticationCode(of: signed, key: key)
             return "v1," + Data(code).base64EncodedString()

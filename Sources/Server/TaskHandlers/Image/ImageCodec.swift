@@ -10,10 +10,10 @@ enum ImageCodec {
 
     /// Decodes, orients, resizes and encodes an image. Blocks the calling thread.
     static func resizeAndEncode(
-        _ bytes: [UInt8], _ request: ImageRequest, _ flag: CancellationFlag
+        _ bytes: [UInt8], _ request: ImageRequest, _ cancellation: CancellationFlag
     ) throws -> Encoded {
-        let plan = try planResize(bytes, request)
-        try flag.throwIfCancelled()
+        let plan = try planResize(ofImage: bytes, for: request)
+        try cancellation.throwIfCancelled()
         var output = images_output()
         var order = images_order()
         order.width = Int32(plan.scaled.width)
@@ -32,9 +32,9 @@ enum ImageCodec {
             return Unmanaged<CancellationFlag>.fromOpaque(context).takeUnretainedValue().isCancelled
         }
         // An unretained reference is safe, because the flag outlives the call and the C code does not store it.
-        order.context = Unmanaged.passUnretained(flag).toOpaque()
-        try withExtendedLifetime(flag) {
-            try callLibrary { message in
+        order.context = Unmanaged.passUnretained(cancellation).toOpaque()
+        try withExtendedLifetime(cancellation) {
+            try callLibvips { message in
                 bytes.withUnsafeBytes { images_render($0.baseAddress, $0.count, &order, &output, message) }
             }
         }
@@ -45,15 +45,17 @@ enum ImageCodec {
             size: ImageGeometry.Size(width: Int(output.width), height: Int(output.height)))
     }
 
-    /// Reads the image's size from its header, and computes the output size. Throws if either exceeds its limit.
-    private static func planResize(_ bytes: [UInt8], _ request: ImageRequest) throws -> ImageGeometry.Plan {
+    /// Reads the input image's size from its header, and computes the output size. Throws if the input or the output
+    /// would have too many pixels.
+    private static func planResize(ofImage bytes: [UInt8], for request: ImageRequest) throws -> ImageGeometry.Plan {
         var header = images_header()
-        try callLibrary { message in
+        try callLibvips { message in
             bytes.withUnsafeBytes { images_probe($0.baseAddress, $0.count, &header, message) }
         }
         let stored = ImageGeometry.Size(width: Int(header.width), height: Int(header.height))
         guard stored.pixels <= HandlerLimits.inputPixels else {
-            throw tooLargeError("the image is \(stored.width)x\(stored.height)", HandlerLimits.inputPixels)
+            throw tooLargeError(
+                sizeDescription: "the image is \(stored.width)x\(stored.height)", pixelLimit: HandlerLimits.inputPixels)
         }
         // EXIF orientations 5 to 8 swap the width and the height.
         let isOnItsSide = header.orientation >= 5
@@ -61,18 +63,23 @@ enum ImageCodec {
             for: isOnItsSide ? ImageGeometry.Size(width: stored.height, height: stored.width) : stored)
         let size = plan.scaled
         guard size.pixels <= HandlerLimits.outputPixels || request.operation == .convert else {
-            throw tooLargeError("the output would be \(size.width)x\(size.height)", HandlerLimits.outputPixels)
+            throw tooLargeError(
+                sizeDescription: "the output would be \(size.width)x\(size.height)",
+                pixelLimit: HandlerLimits.outputPixels)
         }
         return plan
     }
 
-    private static func tooLargeError(_ what: String, _ limit: Int) -> HandlerError {
+    private static func tooLargeError(sizeDescription: String, pixelLimit limit: Int) -> HandlerError {
         HandlerError(
-            type: "too_large", message: "\(what) pixels, which exceeds the limit of \(limit) pixels", isRetryable: false
+            type: "too_large", message: "\(sizeDescription) pixels, which exceeds the limit of \(limit) pixels",
+            isRetryable: false
         )
     }
 
-    private static func callLibrary(_ function: (UnsafeMutablePointer<CChar>) -> images_status) throws {
+    private static func callLibvips(withErrorMessageBuffer function: (UnsafeMutablePointer<CChar>) -> images_status)
+        throws
+    {
         var buffer = [CChar](repeating: 0, count: IMAGES_MESSAGE_BYTES)
         let status = buffer.withUnsafeMutableBufferPointer { buffer in
             // The buffer is never empty, so it has a base address. The fallback status only avoids a forced unwrap.

@@ -42,7 +42,7 @@ struct ImageHandler: TaskHandler {
         case .file(let name):
             input = {
                 try WorkDirectory(attempt.workDirectory)
-                    .read(name, at: "payload.input.file", upTo: HandlerLimits.inputFileBytes)
+                    .readFile(name, errorLocation: "payload.input.file", maxBytes: HandlerLimits.inputFileBytes)
             }
         case .stored(let id):
             let file = try await attempt.requireCluster().fetchFile(id)

@@ -26,92 +26,95 @@ struct Fields {
         self.members = table
     }
 
-    func fieldError(_ name: String, _ what: String) -> HandlerError { .invalidPayload("\(location).\(name) \(what)") }
+    func fieldError(_ fieldName: String, _ problem: String) -> HandlerError {
+        .invalidPayload("\(location).\(fieldName) \(problem)")
+    }
 
-    func value(_ name: String) -> OrderedJSON? { members[name] }
+    func value(_ fieldName: String) -> OrderedJSON? { members[fieldName] }
 
-    func string(_ name: String) throws(HandlerError) -> String? {
-        switch members[name] {
+    func string(_ fieldName: String) throws(HandlerError) -> String? {
+        switch members[fieldName] {
         case nil: return nil
         case .string(let text): return text
-        case .some(let other): throw fieldError(name, "is \(other.kind), expected a string")
+        case .some(let other): throw fieldError(fieldName, "is \(other.kind), expected a string")
         }
     }
 
-    func boolean(_ name: String) throws(HandlerError) -> Bool? {
-        switch members[name] {
+    func boolean(_ fieldName: String) throws(HandlerError) -> Bool? {
+        switch members[fieldName] {
         case nil: return nil
         case .boolean(let value): return value
-        case .some(let other): throw fieldError(name, "is \(other.kind), expected true or false")
+        case .some(let other): throw fieldError(fieldName, "is \(other.kind), expected true or false")
         }
     }
 
-    func integer(_ name: String, in range: ClosedRange<Int>) throws(HandlerError) -> Int? {
+    func integer(_ fieldName: String, in range: ClosedRange<Int>) throws(HandlerError) -> Int? {
         let expected = "expected an integer from \(range.lowerBound) to \(range.upperBound)"
-        switch members[name] {
+        switch members[fieldName] {
         case nil: return nil
         case .integer(let value):
             guard let value = Int(exactly: value), range.contains(value) else {
-                throw fieldError(name, "is \(value), \(expected)")
+                throw fieldError(fieldName, "is \(value), \(expected)")
             }
             return value
-        case .some(let other): throw fieldError(name, "is \(other.kind), \(expected)")
+        case .some(let other): throw fieldError(fieldName, "is \(other.kind), \(expected)")
         }
     }
 
-    func number(_ name: String, in range: ClosedRange<Double>) throws(HandlerError) -> Double? {
+    func number(_ fieldName: String, in range: ClosedRange<Double>) throws(HandlerError) -> Double? {
         let expected = "expected a number from \(range.lowerBound) to \(range.upperBound)"
         let value: Double
-        switch members[name] {
+        switch members[fieldName] {
         case nil: return nil
         case .integer(let integer): value = Double(integer)
         case .number(let number): value = number
         case .numeral(let text): value = Double(text) ?? .infinity
-        case .some(let other): throw fieldError(name, "is \(other.kind), \(expected)")
+        case .some(let other): throw fieldError(fieldName, "is \(other.kind), \(expected)")
         }
-        guard range.contains(value) else { throw fieldError(name, "is \(value), \(expected)") }
+        guard range.contains(value) else { throw fieldError(fieldName, "is \(value), \(expected)") }
         return value
     }
 
     /// Returns the elements of an array field, or an empty array if the field is absent.
-    func array(_ name: String, upTo limit: Int) throws(HandlerError) -> [OrderedJSON] {
-        switch members[name] {
+    func array(_ fieldName: String, upTo limit: Int) throws(HandlerError) -> [OrderedJSON] {
+        switch members[fieldName] {
         case nil: return []
         case .array(let elements):
             guard elements.count <= limit else {
-                throw fieldError(name, "has \(elements.count) elements, but the limit is \(limit)")
+                throw fieldError(fieldName, "has \(elements.count) elements, but the limit is \(limit)")
             }
             return elements
-        case .some(let other): throw fieldError(name, "is \(other.kind), expected an array")
+        case .some(let other): throw fieldError(fieldName, "is \(other.kind), expected an array")
         }
     }
 
-    func strings(_ name: String, upTo limit: Int) throws(HandlerError) -> [String] {
+    func strings(_ fieldName: String, upTo limit: Int) throws(HandlerError) -> [String] {
         var strings: [String] = []
-        for (index, element) in try array(name, upTo: limit).enumerated() {
+        for (index, element) in try array(fieldName, upTo: limit).enumerated() {
             guard case .string(let text) = element else {
-                throw fieldError("\(name)[\(index)]", "is \(element.kind), expected a string")
+                throw fieldError("\(fieldName)[\(index)]", "is \(element.kind), expected a string")
             }
             strings.append(text)
         }
         return strings
     }
 
-    /// Returns the case of `Choice` whose raw value is in the field, or nil if the field is absent.
+    /// Returns the case of `Choice` whose raw value equals the field's string, or nil if the field is absent. Throws if
+    /// no case matches.
     func enumValue<Choice: RawRepresentable & CaseIterable>(
-        _ name: String, _: Choice.Type
+        _ fieldName: String, _: Choice.Type
     ) throws(HandlerError) -> Choice? where Choice.RawValue == String {
-        guard let text = try string(name) else { return nil }
+        guard let text = try string(fieldName) else { return nil }
         guard let choice = Choice(rawValue: text) else {
             let names = Choice.allCases.map(\.rawValue).joined(separator: ", ")
-            throw fieldError(name, "is \"\(text)\", expected one of \(names)")
+            throw fieldError(fieldName, "is \"\(text)\", expected one of \(names)")
         }
         return choice
     }
 
-    /// Returns `value`, or throws an error that the field `name` is required if `value` is nil.
-    func requireValue<Value>(_ name: String, _ value: Value?) throws(HandlerError) -> Value {
-        guard let value else { throw fieldError(name, "is required") }
+    /// Returns `value` unwrapped. If `value` is nil, throws an error that the field `fieldName` is required.
+    func requireValue<Value>(_ fieldName: String, _ value: Value?) throws(HandlerError) -> Value {
+        guard let value else { throw fieldError(fieldName, "is required") }
         return value
     }
 }

@@ -1,8 +1,8 @@
 import ApusPrimitives
 import ApusTaskExecution
 
-/// Builds a `OrderedJSON` tree with `JSONPullParser`. Also rejects duplicate field names, numbers that overflow a double,
-/// and nesting deeper than `Limits.handlerJSONDepth`.
+/// Parses JSON into an `OrderedJSON` tree, using `JSONPullParser`. In addition to syntax errors, the parser rejects
+/// duplicate field names, numbers that overflow a double, and nesting deeper than `Limits.handlerJSONDepth`.
 struct JSONParser {
     private var reader: JSONPullParser
     /// Whether the current value is passed through verbatim, in which case duplicate fields and out-of-range numbers
@@ -12,10 +12,10 @@ struct JSONParser {
 
     /// Parses one JSON document.
     ///
-    /// - Parameter name: A top-level field whose value is only passed through, and is therefore validated less
-    ///   strictly.
+    /// - Parameter name: The name of a top-level field whose value the handler passes on unchanged. Duplicate fields
+    ///   and out-of-range numbers are allowed inside that value. If nil, the whole document is validated strictly.
     static func parse(_ bytes: [UInt8], verbatimMember name: String? = nil) throws(HandlerError) -> OrderedJSON {
-        try withParser(bytes) { parser throws(JSONError) in
+        try withParser(for: bytes) { parser throws(JSONError) in
             parser.verbatimMember = name
             return try parser.parseDocument()
         }
@@ -23,7 +23,7 @@ struct JSONParser {
 
     /// Parses one or more consecutive documents, as in JSON Lines.
     static func parseDocuments(_ bytes: [UInt8]) throws(HandlerError) -> [OrderedJSON] {
-        try withParser(bytes, reportsLine: true) { parser throws(JSONError) in
+        try withParser(for: bytes, includesLineInErrors: true) { parser throws(JSONError) in
             var values: [OrderedJSON] = []
             repeat {
                 values.append(try parser.parseValue(depth: 0))
@@ -38,12 +38,12 @@ struct JSONParser {
     ///
     /// Removes whitespace around the JSON, and also a byte order mark, which is not allowed inside the enclosing
     /// document.
-    static func taskResult(from bytes: [UInt8]) -> [UInt8] {
+    static func taskResultJSON(fromOutput bytes: [UInt8]) -> [UInt8] {
         var parser = JSONParser(bytes)
         parser.isVerbatim = true
         parser.reader.skipWhitespace()
         let start = parser.reader.position
-        // Dropped: invalid JSON is returned as a string.
+        // Dropped: a JSON parsing error; the output is then returned as a string.
         guard (try? parser.parseDocument()) != nil, let last = bytes.lastIndex(where: { $0 > 0x20 }) else {
             return OrderedJSON.string(String(decoding: bytes, as: UTF8.self)).bytes
         }
@@ -52,7 +52,7 @@ struct JSONParser {
 
     /// Returns the unparsed bytes of each field of a JSON object.
     static func rawMembers(of bytes: [UInt8]) throws(HandlerError) -> [String: ArraySlice<UInt8>] {
-        try withParser(bytes) { parser throws(JSONError) in
+        try withParser(for: bytes) { parser throws(JSONError) in
             var members: [String: ArraySlice<UInt8>] = [:]
             parser.isVerbatim = true
             try parser.forEachMember { parser, name throws(JSONError) in
@@ -71,22 +71,24 @@ struct JSONParser {
 
     /// Runs `body` with a new parser, and converts syntax errors to `HandlerError`.
     ///
-    /// - Parameter reportsLine: Adds the line number to errors, for files that people edit.
+    /// - Parameter includesLineInErrors: Whether errors include the line number, which helps with files that people
+    ///   edit.
     private static func withParser<Value>(
-        _ bytes: [UInt8], reportsLine: Bool = false, _ body: (inout JSONParser) throws(JSONError) -> Value
+        for bytes: [UInt8], includesLineInErrors: Bool = false, _ body: (inout JSONParser) throws(JSONError) -> Value
     ) throws(HandlerError) -> Value {
         var parser = JSONParser(bytes)
         do {
             return try body(&parser)
         } catch {
-            let line = reportsLine ? ", line \(1 + bytes[..<error.offset].count { $0 == UInt8(ascii: "\n") })" : ""
+            let line =
+                includesLineInErrors ? ", line \(1 + bytes[..<error.offset].count { $0 == UInt8(ascii: "\n") })" : ""
             throw .invalidPayload("invalid JSON: \(error.reason) (at byte \(error.offset)\(line))")
         }
     }
 
     private mutating func parseDocument() throws(JSONError) -> OrderedJSON {
         let value = try parseValue(depth: 0)
-        try reader.expectEndOfInput()
+        try reader.requireEndOfInput()
         return value
     }
 
@@ -104,7 +106,7 @@ struct JSONParser {
             return .null
         case .number:
             let text = try readRawValue()
-            if let value = OrderedJSON.number(written: text, .integer) { return value }
+            if let value = OrderedJSON.number(preservingText: text, form: .integer) { return value }
             guard isVerbatim else { throw reader.syntaxError("the number \(text) is out of range") }
             return .numeral(text)
         }
@@ -140,11 +142,12 @@ struct JSONParser {
         return members
     }
 
-    private mutating func forEachMember(_ read: (inout JSONParser, String) throws(JSONError) -> Void) throws(JSONError)
+    private mutating func forEachMember(_ readValueOfMemberNamed: (inout JSONParser, String) throws(JSONError) -> Void)
+        throws(JSONError)
     {
         var isFirst = true
         try reader.beginObject()
-        while let name = try reader.nextKey(isFirst: &isFirst) { try read(&self, name) }
+        while let name = try reader.readNextKey(isFirst: &isFirst) { try readValueOfMemberNamed(&self, name) }
     }
 
     private func duplicateFieldError(_ name: String) -> JSONError {
@@ -154,7 +157,7 @@ struct JSONParser {
 }
 
 extension Limits {
-    /// The maximum JSON nesting depth for handlers: the depth of an accepted document, plus a margin for an enclosing
-    /// message.
+    /// The maximum JSON nesting depth that handlers parse. This is the limit for submitted documents, plus a margin for
+    /// a message that encloses such a document.
     static let handlerJSONDepth = jsonDepth + 8
 }

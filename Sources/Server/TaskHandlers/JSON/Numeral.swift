@@ -11,29 +11,30 @@ enum Numeral {
         var position = bytes.startIndex
         var form = Form.integer
         func peekByte() -> UInt8? { position < bytes.endIndex ? bytes[position] : nil }
-        func skipDigits() -> Bool {
+        func skipAtLeastOneDigit() -> Bool {
             let start = position
             while let byte = peekByte(), (0x30...0x39).contains(byte) { position += 1 }
             return position > start
         }
         if peekByte() == UInt8(ascii: "-") { position += 1 }
-        if peekByte() == UInt8(ascii: "0") { position += 1 } else if !skipDigits() { return nil }
+        if peekByte() == UInt8(ascii: "0") { position += 1 } else if !skipAtLeastOneDigit() { return nil }
         if peekByte() == UInt8(ascii: ".") {
             form = .number
             position += 1
-            guard skipDigits() else { return nil }
+            guard skipAtLeastOneDigit() else { return nil }
         }
         if peekByte() == UInt8(ascii: "e") || peekByte() == UInt8(ascii: "E") {
             form = .number
             position += 1
             if peekByte() == UInt8(ascii: "+") || peekByte() == UInt8(ascii: "-") { position += 1 }
-            guard skipDigits() else { return nil }
+            guard skipAtLeastOneDigit() else { return nil }
         }
         return position == bytes.endIndex ? form : nil
     }
 
-    /// Compares two numbers of any precision exactly, and returns -1, 0 or 1.
-    static func compare(_ a: String, _ b: String) -> Int {
+    /// Compares two numbers in JSON syntax exactly, at any precision. Returns -1 if `a` is smaller, 0 if they are
+    /// equal, and 1 if `a` is greater.
+    static func threeWayCompare(_ a: String, _ b: String) -> Int {
         let (a, b) = (Digits(a), Digits(b))
         if a.sign != b.sign { return a.sign < b.sign ? -1 : 1 }
         if a.exponent != b.exponent { return a.exponent < b.exponent ? -a.sign : a.sign }
@@ -56,13 +57,13 @@ enum Numeral {
                 case UInt8(ascii: "-"): sign = -1
                 case UInt8(ascii: "."): isFraction = true
                 case UInt8(ascii: "e"), UInt8(ascii: "E"):
-                    // The exponent of zero is irrelevant.
+                    // Ignore the exponent if all digits are zero, because the value is then zero.
                     if !digits.isEmpty { exponent = Self.saturatingSum(exponent, Self.saturatedExponent(remaining)) }
                     remaining = remaining[remaining.endIndex...]
                 default:
                     let isLeading = digits.isEmpty && byte == UInt8(ascii: "0")
                     if !isLeading { digits.append(byte) }
-                    if isLeading == isFraction { exponent += isFraction ? -1 : 1 }  // Holds: changes by at most one per digit.
+                    if isLeading == isFraction { exponent += isFraction ? -1 : 1 }  // Holds: the exponent changes by at most one per digit, so it cannot overflow.
                 }
             }
             while digits.last == UInt8(ascii: "0") { digits.removeLast() }
@@ -83,8 +84,8 @@ enum Numeral {
 }
 
 extension OrderedJSON {
-    /// Returns a JSON number that is encoded again exactly as `text`, or nil if the number overflows a double.
-    static func number(written text: String, _ form: Numeral.Form) -> OrderedJSON? {
+    /// Returns a JSON number that serializes back to exactly `text`, or nil if the number overflows a double.
+    static func number(preservingText text: String, form: Numeral.Form) -> OrderedJSON? {
         if form == .integer, let value = Int64(text), text != "-0" { return .integer(value) }
         guard let value = Double(text), value.isFinite else { return nil }
         return value.description == text ? .number(value) : .numeral(text)

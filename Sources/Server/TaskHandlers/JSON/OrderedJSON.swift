@@ -9,9 +9,10 @@ enum OrderedJSON: Hashable, Sendable, JSONWritable {
     case boolean(Bool)
     /// A 64-bit integer that was written without a fraction or an exponent.
     case integer(Int64)
-    /// Any other finite number whose spelling matches Swift's formatting of the double.
+    /// A finite number, other than a 64-bit integer, whose text is exactly how Swift formats the double.
     case number(Double)
-    /// Any other number, kept as written, such as `1.10` or a number with more digits than a double can hold.
+    /// A number kept as text because neither `integer` nor `number` would reproduce its spelling, such as `1.10` or a
+    /// number with more digits than a double can hold.
     case numeral(String)
     case string(String)
     case array([OrderedJSON])

@@ -21,8 +21,8 @@ struct ChildProgram: Sendable {
     let input: [UInt8]
     /// The maximum number of bytes that the program may write to standard output.
     var outputBytes = Limits.resultBytes
-    /// Masks secrets in standard error. The mask is applied before each truncation, because a partial secret could not
-    /// be recognized later.
+    /// The mask that redacts secrets in standard error. The mask is applied before the output is truncated, because a
+    /// secret that was cut in two could not be recognized.
     var mask = SecretMask()
     /// Called for each line that the program writes to file descriptor 3.
     let onLine: @Sendable ([UInt8]) -> Void
@@ -47,8 +47,8 @@ struct ChildProgram: Sendable {
         init() throws(HandlerError) {
             var ends: [Int32] = [-1, -1]
             let isMade = child_pipe(&ends) == 0
-            reading = try Descriptor(isMade ? ends[0] : -1, "create", "a pipe")
-            writing = try Descriptor(ends[1], "create", "a pipe")
+            reading = try Descriptor(isMade ? ends[0] : -1, action: "create", errorLocation: "a pipe")
+            writing = try Descriptor(ends[1], action: "create", errorLocation: "a pipe")
         }
     }
 
@@ -62,7 +62,7 @@ struct ChildProgram: Sendable {
             _ = fcntl(descriptor.number, F_SETFL, O_NONBLOCK)
         }
 
-        /// Reads available bytes, and returns false if there were none.
+        /// Appends the bytes that are available in the pipe to `bytes`. Returns false if no bytes were available.
         mutating func readAvailableBytes() -> Bool {
             guard let number = descriptor?.number else { return false }
             var chunk = [UInt8](repeating: 0, count: 1 << 16)
@@ -84,7 +84,7 @@ struct ChildProgram: Sendable {
                     var signals = sigset_t()
                     sigaddset(&signals, SIGPIPE)
                     pthread_sigmask(SIG_BLOCK, &signals, nil)
-                    continuation.resume(with: Result { try run(until: flag) })
+                    continuation.resume(with: Result { try runBlocking(cancellationFlag: flag) })
                 }
             }
         } onCancel: {
@@ -93,21 +93,23 @@ struct ChildProgram: Sendable {
     }
 
     /// Runs the program on the calling thread, and returns once the program and its process group have ended.
-    private func run(until flag: CancellationFlag) throws -> Termination {
+    private func runBlocking(cancellationFlag flag: CancellationFlag) throws -> Termination {
         while Self.runSlots.wait(timeout: .now() + HandlerLimits.programCancellationPollSeconds) == .timedOut {
             try flag.throwIfCancelled()
         }
         defer { Self.runSlots.signal() }
-        var monitor = try spawnWithRetry(flag)
+        var monitor = try spawnWithRetry(cancellationFlag: flag)
         return try monitor.waitForExit(of: self)
     }
 
-    private func spawnWithRetry(_ flag: CancellationFlag) throws -> ProcessMonitor {
+    private func spawnWithRetry(cancellationFlag flag: CancellationFlag) throws -> ProcessMonitor {
         // Retry on ETXTBSY. The file's writer may be about to finish, or another starting program may briefly hold a
         // copy of the writer's descriptor.
         let deadline = ContinuousClock.now + HandlerLimits.programBusyTimeout
         while true {
-            if let monitor = try Self.spawnLock.withLock({ _ in try spawn(flag, mayWait: .now < deadline) }) {
+            if let monitor = try Self.spawnLock.withLock({ _ in
+                try spawn(cancellationFlag: flag, returnsNilIfBusy: .now < deadline)
+            }) {
                 return monitor
             }
             usleep(10_000)
@@ -115,11 +117,11 @@ struct ChildProgram: Sendable {
         }
     }
 
-    /// Spawns the program. On return, the child's pipe ends are closed in this process, so the program can see the end
-    /// of its input.
+    /// Spawns the program, and closes the child's pipe ends in this process so that the program can see the end of its
+    /// input.
     ///
-    /// - Returns: Nil if the program's file is still being written.
-    private func spawn(_ flag: CancellationFlag, mayWait: Bool) throws -> ProcessMonitor? {
+    /// - Returns: Nil if `returnsNilIfBusy` is true and the executable is still open for writing (ETXTBSY).
+    private func spawn(cancellationFlag flag: CancellationFlag, returnsNilIfBusy: Bool) throws -> ProcessMonitor? {
         let (input, output, standardError, lines) = (try Pipe(), try Pipe(), try Pipe(), try Pipe())
         var argumentPointers = ([path] + arguments).map { strdup($0) } + [nil]
         var variables = environment.sorted { $0.key < $1.key }.map { strdup("\($0.key)=\($0.value)") } + [nil]
@@ -128,9 +130,9 @@ struct ChildProgram: Sendable {
             input.reading.number, output.writing.number, standardError.writing.number, lines.writing.number,
         ]
         let child = child_start(path, &argumentPointers, &variables, directory, descriptors, false)
-        if child < 0, errno == ETXTBSY, mayWait { return nil }
-        guard child > 0 else { throw Descriptor.errnoError("start", path) }
-        ProgramGroups.shared.add(child)
+        if child < 0, errno == ETXTBSY, returnsNilIfBusy { return nil }
+        guard child > 0 else { throw Descriptor.errnoError(failedAction: "start", errorLocation: path) }
+        ProgramGroups.shared.add(processGroup: child)
         return ProcessMonitor(
             child: child, flag: flag, input: Channel(input.writing), output: Channel(output.reading),
             standardError: Channel(standardError.reading), lines: Channel(lines.reading))
@@ -151,26 +153,26 @@ struct ChildProgram: Sendable {
             var status: Int32?
             defer { if status == nil { _ = killGroupAndReap() } }
             while !child_has_ended(child) {
-                if flag.isCancelled { terminate() }
+                if flag.isCancelled { signalTermination() }
                 pollPipes(hasInput: !remainingInput.isEmpty)
                 writeInput(&remainingInput)
-                try readPipes(program)
+                try readAvailableOutput(of: program)
             }
             // Do not wait for the program's children. Kill them, and read the output that is already available.
             let end = killGroupAndReap()
             status = end
-            while try readPipes(program) {}
+            while try readAvailableOutput(of: program) {}
             if !lines.bytes.isEmpty { program.onLine(lines.bytes) }
             return Termination(
                 status: end, output: output.bytes, standardError: program.mask.applied(to: standardError.bytes))
         }
 
         private func killGroupAndReap() -> Int32 {
-            ProgramGroups.shared.remove(child)
+            ProgramGroups.shared.remove(processGroup: child)
             return child_end(child)
         }
 
-        private mutating func terminate() {
+        private mutating func signalTermination() {
             guard let terminationRequestedAt else {
                 terminationRequestedAt = .now
                 kill(-child, SIGTERM)
@@ -179,15 +181,16 @@ struct ChildProgram: Sendable {
             if .now - terminationRequestedAt > HandlerLimits.programGracePeriod { kill(-child, SIGKILL) }
         }
 
-        /// Waits up to 20 ms for pipe activity. The program's exit closes the pipes, unless its children still hold
-        /// them; the timeout covers that case.
+        /// Waits up to 20 ms for activity on the program's pipes. The timeout is needed because the program's children
+        /// can keep the pipes open after the program has exited.
         private func pollPipes(hasInput: Bool) {
-            func makePollEntry(_ channel: Channel, _ events: Int32) -> pollfd {
+            func makePollEntry(for channel: Channel, events: Int32) -> pollfd {
                 pollfd(fd: channel.descriptor?.number ?? -1, events: Int16(events), revents: 0)
             }
             var entries = [
-                makePollEntry(output, POLLIN), makePollEntry(standardError, POLLIN), makePollEntry(lines, POLLIN),
-                makePollEntry(input, hasInput ? POLLOUT : 0),
+                makePollEntry(for: output, events: POLLIN), makePollEntry(for: standardError, events: POLLIN),
+                makePollEntry(for: lines, events: POLLIN),
+                makePollEntry(for: input, events: hasInput ? POLLOUT : 0),
             ]
             poll(&entries, nfds_t(entries.count), 20)
         }
@@ -202,7 +205,7 @@ struct ChildProgram: Sendable {
 
         /// Reads from all output pipes and enforces their limits. Returns false if no data was available.
         @discardableResult
-        private mutating func readPipes(_ program: ChildProgram) throws -> Bool {
+        private mutating func readAvailableOutput(of program: ChildProgram) throws -> Bool {
             let didRead = [output.readAvailableBytes(), standardError.readAvailableBytes(), lines.readAvailableBytes()]
                 .contains(true)
             guard output.bytes.count <= program.outputBytes else {

@@ -11,7 +11,7 @@ final class ProgramGroups: Sendable {
     static let shared = ProgramGroups()
 
     private struct State {
-        var groups: Set<pid_t> = []  // Bound: running programs.
+        var groups: Set<pid_t> = []  // Bound: one per running program.
         var watchdog: pid_t = 0
         var pipe: Descriptor?
     }
@@ -33,29 +33,29 @@ final class ProgramGroups: Sendable {
         """
 
     /// Registers the process group of a program that has just started.
-    func add(_ group: pid_t) {
+    func add(processGroup group: pid_t) {
         state.withLock { state in
             state.groups.insert(group)
-            guard !Self.sendToWatchdog("+ \(group)\n", state.pipe) else { return }
+            guard !Self.trySendToWatchdog("+ \(group)\n", over: state.pipe) else { return }
             // The write failed because this is the first program or the watchdog was killed, so start a new watchdog.
             if state.watchdog > 0 { _ = child_end(state.watchdog) }
             (state.watchdog, state.pipe) = Self.startWatchdog()
-            // Dropped: without a watchdog, programs still run, and only their children can leak.
-            _ = Self.sendToWatchdog(state.groups.map { "+ \($0)\n" }.joined(), state.pipe)
+            // Dropped: a failed write is safe, because programs still run; only their children could outlive the node.
+            _ = Self.trySendToWatchdog(state.groups.map { "+ \($0)\n" }.joined(), over: state.pipe)
         }
     }
 
     /// Unregisters a process group. Must be called before the program is reaped, so that the group's ID cannot have
     /// been reused.
-    func remove(_ group: pid_t) {
+    func remove(processGroup group: pid_t) {
         state.withLock { state in
             state.groups.remove(group)
-            // Dropped: a dead watchdog kills nothing.
-            _ = Self.sendToWatchdog("- \(group)\n", state.pipe)
+            // Dropped: a failed write is safe, because a dead watchdog cannot kill the unregistered group.
+            _ = Self.trySendToWatchdog("- \(group)\n", over: state.pipe)
         }
     }
 
-    private static func sendToWatchdog(_ text: String, _ pipe: Descriptor?) -> Bool {
+    private static func trySendToWatchdog(_ text: String, over pipe: Descriptor?) -> Bool {
         guard let pipe else { return false }
         return Array(text.utf8).withUnsafeBytes { write(pipe.number, $0.baseAddress, $0.count) } == text.utf8.count
     }
@@ -66,8 +66,8 @@ final class ProgramGroups: Sendable {
         defer { if devNull >= 0 { close(devNull) } }
         guard devNull >= 0, child_pipe(&ends) == 0 else { return (0, nil) }
         defer { close(ends[0]) }
-        // Dropped: programs can run without a watchdog.
-        let pipe = try? Descriptor(ends[1], "create", "a pipe")
+        // Dropped: a descriptor error only disables the watchdog, and programs can run without it.
+        let pipe = try? Descriptor(ends[1], action: "create", errorLocation: "a pipe")
         // Make the pipe non-blocking, so that a stopped watchdog cannot block any program.
         _ = fcntl(ends[1], F_SETFL, O_NONBLOCK)
         let words: [String] = ["sh", "-c", script]

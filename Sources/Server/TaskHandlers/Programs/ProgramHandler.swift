@@ -39,9 +39,9 @@ struct ProgramHandler: TaskHandler {
         guard !arguments.contains(where: { $0.utf8.contains(0) }) else {
             throw fields.fieldError("arguments", "must not contain NUL characters")
         }
-        let path = try executablePath(of: name, fields)
+        let path = try executablePath(ofProgramNamed: name, payloadFields: fields)
         var attemptSecrets = AttemptSecrets(secrets, for: attempt)
-        let variables = try Self.secretVariables(fields, of: name, &attemptSecrets)
+        let variables = try Self.resolveSecretVariables(in: fields, forProgram: name, using: &attemptSecrets)
         let mask = attemptSecrets.mask
         let (lines, lineContinuation) = AsyncStream<[UInt8]>.makeStream(
             bufferingPolicy: .bufferingNewest(HandlerLimits.programLines))
@@ -51,17 +51,17 @@ struct ProgramHandler: TaskHandler {
             directory: attempt.workDirectory,
             input: try JSONParser.rawMembers(of: attempt.payload)["input"].map(Array.init) ?? [],
             mask: mask, onLine: { lineContinuation.yield(mask.applied(to: $0)) })
-        async let listening: Void = Self.reportProgress(from: lines, attempt)
+        async let listening: Void = Self.reportProgress(from: lines, to: attempt)
         defer { lineContinuation.finish() }
         var termination = try await program.run()
         termination.output = mask.applied(to: termination.output)
         lineContinuation.finish()
         try await listening
-        return try taskResult(of: termination, name)
+        return try taskResult(of: termination, programName: name)
     }
 
-    private static func secretVariables(
-        _ fields: Fields, of program: String, _ secrets: inout AttemptSecrets
+    private static func resolveSecretVariables(
+        in fields: Fields, forProgram program: String, using secrets: inout AttemptSecrets
     ) throws(HandlerError) -> [String: String] {
         guard let value = fields.value("environment") else { return [:] }
         guard case .object(let members) = value, members.count <= HandlerLimits.programVariables else {
@@ -81,20 +81,23 @@ struct ProgramHandler: TaskHandler {
             guard case .object(let parts) = member.value, parts.map(\.name) == ["secret"] else {
                 throw fields.fieldError(location, "must be {\"secret\": NAME}; pass other values in input or arguments")
             }
-            variables[name] = try secrets.resolve(
-                member.value, at: "\(fields.location).\(location)", for: .exec(program: program, variable: name))
+            variables[name] = try secrets.resolveSecret(
+                member.value, atPayloadPath: "\(fields.location).\(location)",
+                for: .exec(program: program, variable: name))
         }
         return variables
     }
 
-    private func executablePath(of name: String, _ fields: Fields) throws(HandlerError) -> String {
+    private func executablePath(ofProgramNamed name: String, payloadFields fields: Fields) throws(HandlerError)
+        -> String
+    {
         guard !name.isEmpty, !name.hasPrefix("."), !name.utf8.contains(0), !name.contains("/") else {
             throw fields.fieldError(
                 "program", "is \"\(name)\", expected the name of a file in the node's --programs directory")
         }
         let path = "\(directory)/\(name)"
         guard access(path, X_OK) == 0 else {
-            // Dropped: the error only lacks a suggestion.
+            // Dropped: if the directory cannot be listed, the error message only lacks a "did you mean" hint.
             let known = (try? FileManager.default.contentsOfDirectory(atPath: directory).sorted()) ?? []
             let hint = nearestName(to: name, among: known).map { "; did you mean \"\($0)\"?" } ?? ""
             // The error is retryable, because another node may have the program, or it may be installed soon.
@@ -119,7 +122,7 @@ struct ProgramHandler: TaskHandler {
         return environment
     }
 
-    private static func reportProgress(from lines: AsyncStream<[UInt8]>, _ attempt: TaskAttempt) async throws {
+    private static func reportProgress(from lines: AsyncStream<[UInt8]>, to attempt: TaskAttempt) async throws {
         for await line in lines where !line.isEmpty {
             let fields = try Fields(
                 try JSONParser.parse(line, verbatimMember: "checkpoint"), at: "file descriptor 3",
@@ -133,9 +136,9 @@ struct ProgramHandler: TaskHandler {
         }
     }
 
-    private func taskResult(of termination: ChildProgram.Termination, _ name: String) throws -> [UInt8] {
+    private func taskResult(of termination: ChildProgram.Termination, programName name: String) throws -> [UInt8] {
         guard termination.status != 0 else {
-            return JSONParser.taskResult(from: termination.output)
+            return JSONParser.taskResultJSON(fromOutput: termination.output)
         }
         try Task.checkCancellation()
         let signal = termination.status & 0x7F

@@ -18,11 +18,12 @@ struct AttemptSecrets {
         node = attempt.node
     }
 
-    /// Returns the prefixed secret that `reference` names, and adds the secret to the mask.
+    /// Returns the value of the secret that `reference` names, preceded by the reference's optional `prefix`, and adds
+    /// the secret to the mask.
     ///
     /// - Parameter location: The path of the reference in the payload, for error messages.
-    mutating func resolve(
-        _ reference: OrderedJSON, at location: String, for destination: SecretRules.Destination
+    mutating func resolveSecret(
+        _ reference: OrderedJSON, atPayloadPath location: String, for destination: SecretRules.Destination
     ) throws(HandlerError) -> String {
         let fields = try Fields(reference, at: location, known: ["secret", "prefix"])
         let name = try fields.requireValue("secret", try fields.string("secret"))
@@ -30,19 +31,21 @@ struct AttemptSecrets {
         guard SecretRules.isValidName(name) else {
             throw fields.fieldError("secret", "is not a valid secret name; use \(SecretRules.nameSyntax)")
         }
-        guard let directory else { throw unknownSecretError(name, "the node was started without --secrets") }
+        guard let directory else {
+            throw unknownSecretError(name: name, reason: "the node was started without --secrets")
+        }
         let secret: String?
         let rules: SecretRules
         do throws(SecretDirectory.Invalid) {
-            secret = try directory.readSecret(name)
+            secret = try directory.readSecret(named: name)
             rules = try directory.readRules()
         } catch {
             throw HandlerError(
                 type: "secret_unreadable", message: "\(node) cannot use the secret \"\(name)\": \(error)",
                 isRetryable: true)
         }
-        guard let secret else { throw unknownSecretError(name, "no such file in \(directory.path)") }
-        guard rules.allows(name, to: destination) else {
+        guard let secret else { throw unknownSecretError(name: name, reason: "no such file in \(directory.path)") }
+        guard rules.allowsSending(secretNamed: name, to: destination) else {
             throw HandlerError(
                 type: "secret_not_allowed",
                 message:
@@ -54,7 +57,7 @@ struct AttemptSecrets {
         return prefix + secret
     }
 
-    private func unknownSecretError(_ name: String, _ reason: String) -> HandlerError {
+    private func unknownSecretError(name: String, reason: String) -> HandlerError {
         HandlerError(
             type: "unknown_secret", message: "\(node) has no secret \"\(name)\": \(reason)", isRetryable: true)
     }

@@ -8,13 +8,13 @@ import ApusTaskExecution
 ///
 /// Descriptions and reflection never reveal the secrets.
 struct SecretMask: Sendable, CustomReflectable {
-    /// The possible encodings of each character of a secret.
+    /// A secret to search for: for each of its characters, the byte sequences that can encode that character.
     private typealias Pattern = [[[UInt8]]]
 
     private var patterns: [Pattern] = []
     /// Whether a secret can start with a given byte, indexed by byte value. Empty if there are no secrets.
     private var isStart: [Bool] = []
-    /// The maximum encoded length of any secret.
+    /// The length in bytes of the longest encoding of any secret.
     private(set) var longestBytes = 0
 
     var isEmpty: Bool { patterns.isEmpty }
@@ -26,8 +26,8 @@ struct SecretMask: Sendable, CustomReflectable {
         for text in [secret] + (words.count == 2 ? [String(words[1])] : [])
         where text.utf8.count >= HandlerLimits.minMaskedSecretBytes {
             let escaped = text.unicodeScalars.map(Self.possibleEncodings)
-            // Add a literal-only pattern too, because two literal backslashes would otherwise match as one escaped
-            // backslash.
+            // Also add a pattern without escapes, because otherwise two literal backslashes in a secret would be
+            // matched as one escaped backslash.
             patterns += [text.unicodeScalars.map { [Array(String($0).utf8)] }, escaped]
             if isStart.isEmpty { isStart = Array(repeating: false, count: 256) }
             for spelling in escaped[0] { isStart[Int(spelling[0])] = true }
@@ -38,17 +38,17 @@ struct SecretMask: Sendable, CustomReflectable {
     /// Returns the possible encodings of a character. The literal form is last, because `\` and `%` are prefixes of
     /// their own escapes.
     private static func possibleEncodings(of scalar: Unicode.Scalar) -> [[UInt8]] {
-        func escaped(_ units: [Int], _ mark: String, digits: Int) -> [String] {
+        func hexEscapes(of codeUnits: [Int], prefix mark: String, digits: Int) -> [String] {
             [false, true].map { isUpper in
-                units.map { unit in
+                codeUnits.map { unit in
                     let text = String(unit, radix: 16, uppercase: isUpper)
                     return mark + String(repeating: "0", count: digits - text.count) + text
                 }.joined()
             }
         }
         let literal = String(scalar)
-        var all = escaped(literal.utf16.map { Int($0) }, "\\u", digits: 4)
-        all += escaped(literal.utf8.map { Int($0) }, "%", digits: 2)
+        var all = hexEscapes(of: literal.utf16.map { Int($0) }, prefix: "\\u", digits: 4)
+        all += hexEscapes(of: literal.utf8.map { Int($0) }, prefix: "%", digits: 2)
         if let short = shortSpellings[scalar] { all.append(short) }
         return (all + [literal]).map { Array($0.utf8) }
     }
@@ -93,8 +93,8 @@ struct SecretMask: Sendable, CustomReflectable {
         }
     }
 
-    /// Returns the end of the longest secret that starts at `start`, or nil if none does. One secret can be a prefix of
-    /// another.
+    /// Returns the end offset of the secret that starts at `start`, or nil if no secret starts there. If several
+    /// secrets match, the longest one wins.
     private func endOfSecret(in bytes: [UInt8], at start: Int, isTruncated: Bool) -> Int? {
         var longest: Int?
         search: for pattern in patterns {

@@ -54,8 +54,8 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
     /// Parses the rules. Errors never quote a line, because it may contain a secret by mistake.
     init(_ text: String) throws(SecretDirectory.Invalid) {
         for (index, line) in text.fileLines.enumerated() {
-            func syntaxError(expected what: String) -> SecretDirectory.Invalid {
-                SecretDirectory.Invalid(description: "line \(index + 1): expected \(what)")
+            func syntaxError(expected expectedSyntax: String) -> SecretDirectory.Invalid {
+                SecretDirectory.Invalid(description: "line \(index + 1): expected \(expectedSyntax)")
             }
             if line.unicodeScalars.first(where: { !$0.properties.isWhitespace }) ?? "#" == "#" { continue }
             let sides = line.unicodeScalars.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
@@ -67,7 +67,7 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
             switch (words.first ?? "", words.count) {
             case ("email", 1): destination = .email
             case ("http", 2):
-                // Dropped: the parse error could quote a password.
+                // Dropped: the URL parse error could quote a password, so a generic syntax error is thrown instead.
                 guard let site = try? WebAddress(words[1]), site.target == "/" else {
                     throw syntaxError(expected: "http://HOST or https://HOST, with an optional port and no path")
                 }
@@ -88,7 +88,7 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
         }
     }
 
-    func allows(_ name: String, to destination: Destination) -> Bool {
+    func allowsSending(secretNamed name: String, to destination: Destination) -> Bool {
         rules.contains { $0.name == name && $0.destination.covers(destination) }
     }
 

@@ -8,12 +8,13 @@ public enum AttemptProcess {
     ///
     /// - Returns: The exit code for the process.
     public static func run(_ handlers: [any TaskHandler]) async -> Int32 {
-        let output = await runAttempt(encoded: Array(FileHandle.standardInput.readDataToEndOfFile()), handlers)
+        let output = await runAttempt(
+            encoded: Array(FileHandle.standardInput.readDataToEndOfFile()), handlers: handlers)
         FileHandle.standardOutput.write(Data(output.bytes))
         return output.kind.rawValue
     }
 
-    static func runAttempt(encoded bytes: [UInt8], _ handlers: [any TaskHandler]) async -> SubprocessOutput {
+    static func runAttempt(encoded bytes: [UInt8], handlers: [any TaskHandler]) async -> SubprocessOutput {
         var clusterAccess: SubprocessClusterAccess?
         do {
             let attempt = try SubprocessAttempt(bytes)

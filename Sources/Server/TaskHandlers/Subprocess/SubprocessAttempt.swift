@@ -17,8 +17,8 @@ struct SubprocessAttempt: Sendable {
     /// The cluster's responses to the subprocess's requests so far, in order.
     var clusterResponses: [[UInt8]] = []
 
-    /// Copies an attempt, and fetches the dependency results that were too large to be inlined, because the subprocess
-    /// has no connection to the cluster.
+    /// Copies an attempt for a subprocess. The subprocess has no connection to the cluster, so this initializer first
+    /// fetches any dependency results that were too large to be included in the attempt.
     init(_ attempt: TaskAttempt) async throws {
         id = attempt.id
         spec = attempt.spec

@@ -18,36 +18,37 @@ final class SubprocessClusterAccess: ClusterAccess {
     var pendingRequest: SubprocessClusterRequest? { state.withLock { $0.open } }
 
     func add(_ tasks: [ChildTask]) throws(HandlerError) -> [TaskID] {
-        try replayResponse(.add(tasks)) { reader throws(WireError) in
+        try replayResponse(to: .add(tasks)) { reader throws(WireError) in
             try reader.readTaskIDs(upTo: .max, "tasks")
         }
     }
 
     func result(of task: TaskID) -> [UInt8]? {
-        // Dropped: the handler fails without the result, and the request stays pending.
-        try? replayResponse(.result(task)) { reader throws(WireError) in try reader.readByteString(upTo: .max, "result")
+        // Dropped: the "no response yet" error is safe to lose, because `pendingRequest` keeps the request.
+        try? replayResponse(to: .result(task)) { reader throws(WireError) in
+            try reader.readByteString(upTo: .max, "result")
         }
     }
 
     func fetchFile(_ id: TaskID) async throws(HandlerError) -> StoredFile {
-        try replayResponse(.file(id)) { reader throws(WireError) in try reader.readStoredFile() }
+        try replayResponse(to: .file(id)) { reader throws(WireError) in try reader.readStoredFile() }
     }
 
     func storeFile(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID {
-        try replayResponse(.store(file, milliseconds: milliseconds)) { reader throws(WireError) in
+        try replayResponse(to: .store(file, milliseconds: milliseconds)) { reader throws(WireError) in
             try reader.readTaskID()
         }
     }
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(HandlerError) -> ParentPage {
-        try replayResponse(.parents(of: task, after: cursor)) { reader throws(WireError) in
+        try replayResponse(to: .parents(of: task, after: cursor)) { reader throws(WireError) in
             guard let page = try reader.readParentPage() else { throw .invalid("page") }
             return page
         }
     }
 
     private func replayResponse<Value>(
-        _ request: SubprocessClusterRequest, _ read: (inout ByteReader) throws(WireError) -> Value
+        to request: SubprocessClusterRequest, decodingWith read: (inout ByteReader) throws(WireError) -> Value
     ) throws(HandlerError) -> Value {
         let response: [UInt8]? = state.withLock { state in
             if let response = state.responses.popFirst() { return response }

@@ -9,7 +9,8 @@ enum SubprocessClusterRequest: Hashable, Sendable {
     case file(TaskID)
     case store(StoredFile, milliseconds: UInt64)
     case parents(of: TaskID, after: TaskID?)
-    /// Fetches the result of a dependency that was too large for its page.
+    /// A request for the result of a dependency, used when the result was too large to be included in a page of
+    /// dependencies.
     case result(TaskID)
 
     /// Performs the request, and returns the encoded response that `SubprocessClusterAccess` decodes.

@@ -6,7 +6,7 @@ import Foundation
 public struct SubprocessCommand: Sendable {
     let arguments: [String]
 
-    /// - Parameter arguments: The command-line arguments that make the executable call `AttemptProcess.run`.
+    /// Creates a command from the command-line arguments that make this executable call `AttemptProcess.run`.
     public init(arguments: [String]) { self.arguments = arguments }
 }
 
@@ -33,7 +33,7 @@ struct SubprocessHandler: TaskHandler {
                 path: "/proc/self/exe", arguments: program.arguments, environment: ProcessInfo.processInfo.environment,
                 directory: FileManager.default.currentDirectoryPath, input: message.bytes,
                 outputBytes: 2 * Limits.resultBytes,
-                onLine: { _ in })  // Dropped: the argument is a line of output, not an error.
+                onLine: { _ in })  // Dropped: no error, only unused progress lines.
             let termination = try await process.run()
             try Task.checkCancellation()
             switch try SubprocessOutput(termination) {
@@ -72,7 +72,7 @@ extension SubprocessOutput {
         guard let kind = Kind(rawValue: code) else {
             throw Self.attemptNotRunError("the task's subprocess exited with code \(code)" + reason)
         }
-        // Dropped: the attempt fails with its own error.
+        // Dropped: the decoding error is replaced by `invalidMessageError`, which fails the attempt.
         guard let output = try? SubprocessOutput(kind, termination.output) else { throw Self.invalidMessageError }
         self = output
     }

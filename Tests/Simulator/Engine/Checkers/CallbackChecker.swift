@@ -16,7 +16,7 @@ struct CallbackChecker {
     private let responseChecker: ResponseChecker
     private let hasRedisLostData: Bool
 
-    /// The maximum time between the end of a task and the creation of its delivery, including the commit.
+    /// The maximum time from the end of a task until the task that delivers its callback is created and committed.
     private static let maxDelay = Duration.seconds(2)
 
     private struct Message: Decodable {
@@ -59,23 +59,23 @@ struct CallbackChecker {
     func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
         var reported: [TaskRun: (id: TaskID, status: String)] = [:]
         for (id, payload) in world.observations.callbacks {
-            // Dropped: a decoding failure is reported as a violation.
+            // Dropped: the decoding error is safe to lose, because the failure is reported as a violation.
             guard let message = try? JSONDecoder().decode(Message.self, from: Data(payload)) else {
                 return makeViolation("the payload of \(id) is not a callback message")
             }
             let content = message.message.data
-            guard let subject = callbackExpectation(content.id, records[content.id]) else {
-                // The callback URL is unknown for a workflow step that only the registry stores. A missing task may
-                // have been a purged dead letter.
-                if submissions.isBulkPurgeRequested(nil) || submissions.sendTime(content.id) != nil
+            guard let subject = callbackSubject(for: content.id, record: records[content.id]) else {
+                // Skip a callback whose subject cannot be verified: a workflow step that only the registry stores has
+                // no known callback URL, and a missing task may have been a purged dead letter.
+                if submissions.isBulkPurgeRequested(forQueue: nil) || submissions.firstSendTime(of: content.id) != nil
                     || world.redis?.results[content.id] != nil
-                    || inspector.isExemptFromChecks(content.id, since: nil) || hasRedisLostData
+                    || inspector.isExemptFromChecks(content.id, sentAt: nil) || hasRedisLostData
                 {
                     continue
                 }
                 return makeViolation("\(id) reports on \(content.id), which was never submitted")
             }
-            guard !inspector.isExemptFromChecks(content.id, since: subject.sentAt) else { continue }
+            guard !inspector.isExemptFromChecks(content.id, sentAt: subject.sentAt) else { continue }
             guard subject.url == message.url else {
                 return makeViolation(
                     "\(message.url) received the callback of \(content.id), whose callback URL is \(subject.url ?? "not set")"
@@ -95,17 +95,17 @@ struct CallbackChecker {
         }
         let parts = records.keys.filter { records[$0]?.spec.workflow != nil }.sorted()
         for id in submissions.ids + parts {
-            guard let subject = callbackExpectation(id, records[id]), subject.url != nil,
-                !inspector.isExemptFromChecks(id, since: subject.sentAt)
+            guard let subject = callbackSubject(for: id, record: records[id]), subject.url != nil,
+                !inspector.isExemptFromChecks(id, sentAt: subject.sentAt)
             else { continue }
             let stored = world.redis?.results[id].flatMap { ReportedOutcome(document: $0.document) }
             guard let outcome = records[id].flatMap({ ReportedOutcome($0) }) ?? stored, let end = outcome.finishedAt,
-                !mayHaveJustEnded(id, at: end)
+                !mayHaveJustEnded(id, finishedAtMilliseconds: end)
             else { continue }
             let delivery = TaskID(after: id, run: outcome.run, endedAt: Timestamp(milliseconds: end))
             let isThere = records[delivery] != nil || world.redis?.results[delivery] != nil
             guard
-                isThere || submissions.isBulkPurgeRequested(TaskSpec.deliveryQueue)
+                isThere || submissions.isBulkPurgeRequested(forQueue: TaskSpec.deliveryQueue)
                     || hasRedisLostData && responseChecker.isOnlyInRegistry(delivery)
             else {
                 return makeViolation("\(id) is \(outcome), but its callback task \(delivery) does not exist")
@@ -118,14 +118,14 @@ struct CallbackChecker {
         return nil
     }
 
-    /// Returns whether the task finished so recently that its delivery may not exist yet. Also checks the handler runs,
-    /// because the clock that stamped the end may be behind.
-    private func mayHaveJustEnded(_ id: TaskID, at end: Int64) -> Bool {
-        VirtualClock.trueTimestamp(world.now).milliseconds - end < Self.maxDelay.milliseconds
+    /// Returns whether the task finished so recently that the task that delivers its callback may not exist yet. The
+    /// observed handler runs are consulted as well as `end`, because `end` may come from a clock that is behind.
+    private func mayHaveJustEnded(_ id: TaskID, finishedAtMilliseconds end: Int64) -> Bool {
+        VirtualClock.trueTimestamp(at: world.now).milliseconds - end < Self.maxDelay.milliseconds
             || world.observations.runs(of: id).contains { world.now - ($0.ended ?? world.now) < Self.maxDelay }
     }
 
-    private func callbackExpectation(_ id: TaskID, _ record: TaskRecord?) -> Subject? {
+    private func callbackSubject(for id: TaskID, record: TaskRecord?) -> Subject? {
         if let known = submissions[id] {
             return Subject(url: known.task.spec.callbackURL, sentAt: known.sentAt) {
                 known.reportedOutcomes[$0]?.outcome.status.name
@@ -138,7 +138,8 @@ struct CallbackChecker {
         }
         guard let record, let part = record.spec.workflow else { return nil }
         return Subject(
-            url: record.spec.callbackURL, sentAt: submissions.sendTime(id) ?? submissions.sendTime(part.workflow))
+            url: record.spec.callbackURL,
+            sentAt: submissions.firstSendTime(of: id) ?? submissions.firstSendTime(of: part.workflow))
     }
 
     private func makeViolation(_ detail: String) -> Violation { Violation(.falseCallback, detail, at: world.now) }

@@ -2,10 +2,10 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Checks the result of cancelling all tasks of a customer.
+/// Checks the result of a request to cancel all tasks of a customer.
 ///
-/// If no ledger changed its owner meanwhile, every task acknowledged before the request must be finished or have a
-/// pending cancellation.
+/// Every task that was acknowledged before the request must be finished or have a pending cancellation. The check is
+/// skipped if the cluster view changed around the time of the request.
 struct CancelAllChecker {
     let customer: String
     let requestedAt: Instant

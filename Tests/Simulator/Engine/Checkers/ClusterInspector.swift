@@ -17,7 +17,7 @@ final class ClusterInspector: @unchecked Sendable {
     private let eventLog: EventLog
     /// The committed history of each ledger. Iterated only in sorted order.
     private(set) var histories: [LedgerID: LedgerHistory] = [:]
-    /// The ledger in which each task was last seen. Never iterated.
+    /// The ledger in which each task was last seen. Never iterated, because dictionary order is not deterministic.
     private var ledgerOfTask: [TaskID: LedgerID] = [:]
     /// The ready tasks of each node at the last inspection, by node index.
     private(set) var readyLists: [Int: ReadyList] = [:]
@@ -65,15 +65,15 @@ final class ClusterInspector: @unchecked Sendable {
                         + "\(view.voters.map(\.name)), ledgers "
                         + view.ledgers.map { "\($0.id)/\($0.term): \($0.primary.name) \($0.backups.map(\.name))" }
                         .joined(separator: ", "))
-                if let violation = groundTruth.recordView(view, at: node.index) { return violation }
+                if let violation = groundTruth.recordView(view, installedOnNode: node.index) { return violation }
             }
         }
-        groundTruth.exemptDivergedLedgers()
+        groundTruth.exemptDivergedLedgersFromChecks()
         for node in world.nodes {
             guard let members = node.inspect({ $0.knownMembers }),
                 let observer = members.first(where: { $0.id.name == node.name }),
                 let resurrected = deadMembers.findResurrectedMember(
-                    members, by: observer.id, start: node.startCount, at: node.index)
+                    among: members, seenBy: observer.id, startCount: node.startCount, onNode: node.index)
             else { continue }
             return Violation(
                 .memberResurrected,
@@ -81,12 +81,12 @@ final class ClusterInspector: @unchecked Sendable {
                 at: world.now)
         }
         for node in world.nodes {
-            if let violation = node.inspect({ [self] in inspectServedLedgers($0, at: node.index) }) ?? nil {
+            if let violation = node.inspect({ [self] in inspectServedLedgers(of: $0, onNode: node.index) }) ?? nil {
                 return violation
             }
         }
         for node in world.nodes {
-            if let violation = node.inspect({ [self] in inspectBackupReplicas($0, at: node.index) }) ?? nil {
+            if let violation = node.inspect({ [self] in inspectBackupReplicas(of: $0, onNode: node.index) }) ?? nil {
                 return violation
             }
         }
@@ -95,7 +95,7 @@ final class ClusterInspector: @unchecked Sendable {
 
     /// Makes each owner recompute the state that it derives from its tasks, and reports a mismatch. This is slower than
     /// `inspectAllNodes`, so it runs less often.
-    func checkDerivedState() -> Violation? {
+    func checkDerivedStateMatchesTasks() -> Violation? {
         for node in world.nodes {
             guard let fault = StepMeter.withoutCounting({ node.inspect(\.derivedFault) ?? nil }) else { continue }
             return Violation(.falseDerivedState, "node \(node.index): \(fault)", at: world.now)
@@ -105,20 +105,23 @@ final class ClusterInspector: @unchecked Sendable {
 
     // MARK: Ledgers
 
-    private func inspectServedLedgers(_ core: NodeCore, at node: Int) -> Violation? {
+    private func inspectServedLedgers(of core: NodeCore, onNode node: Int) -> Violation? {
         var list = ReadyList(at: world.now)
         let served = core.servedLedgers
         let isListed = ReadyList.isSnapshotDue(
-            after: readyLists[node]?.at, tasks: served.reduce(0) { $0 + $1.copy.state.tasks.count }, at: world.now)
+            lastTakenAt: readyLists[node]?.at, taskCount: served.reduce(0) { $0 + $1.copy.state.tasks.count },
+            at: world.now)
         for served in served {
             let id = served.copy.id
             lastServed[id] = world.now
             countChecker.recordCounts(ofPrimary: served.copy)
             if servedSince[id].map({ $0.term < served.term }) ?? true { servedSince[id] = (served.term, world.now) }
-            if let problem = updateHistory(served, at: node) { return Violation(problem.0, problem.1, at: world.now) }
-            if let violation = checkNewTasks(served.copy) { return violation }
+            if let problem = recordAndVerifyCommits(of: served, onNode: node) {
+                return Violation(problem.0, problem.1, at: world.now)
+            }
+            if let violation = checkNewTasksMatchSubmissions(in: served.copy) { return violation }
             if let assignment = groundTruth.view?.ledger(id), assignment.term == served.term,
-                let violation = checkReplicaIsComplete(served.copy, at: node, core)
+                let violation = checkReplicaIsComplete(served.copy, onNode: node, core: core)
             {
                 return violation
             }
@@ -130,12 +133,12 @@ final class ClusterInspector: @unchecked Sendable {
             else {
                 return Violation(.unbounded, "\(id) at node \(node) has \(tasks) tasks", at: world.now)
             }
-            if let violation = checkRetentionLimits(of: served, at: node) { return violation }
+            if let violation = checkRetentionLimits(of: served, onNode: node) { return violation }
             // After a failover, tasks wait until the previous primary's permit has expired (rule R3).
             if isListed {
                 list.addReadyTasks(
-                    served.copy,
-                    excluding: world.settings.nodeWithoutRareType == node ? SimulatedHandler.rareType : nil,
+                    of: served.copy,
+                    excludingType: world.settings.nodeWithoutRareType == node ? SimulatedHandler.rareType : nil,
                     isFenced: served.term > .first && world.now - (servedSince[id]?.at ?? .zero) < .seconds(10))
             }
         }
@@ -144,11 +147,12 @@ final class ClusterInspector: @unchecked Sendable {
     }
 
     /// Checks the ledger's limits on idempotency keys and archived outcomes, in runs that configure small limits.
-    private func checkRetentionLimits(of served: ServedLedger, at node: Int) -> Violation? {
+    private func checkRetentionLimits(of served: ServedLedger, onNode node: Int) -> Violation? {
         let id = served.copy.id
-        // A ledger that takes over a key shard also receives the keys that another ledger has accepted.
+        // Scale the limit by the number of ledgers, because a ledger that takes over a key shard also receives the keys
+        // that another ledger has accepted.
         if let limit = world.settings.maxKeyBytes, let view = groundTruth.view,
-            served.copy.state.keys.cost > limit * max(1, keyOwnerCount(in: view))
+            served.copy.state.keys.cost > limit * max(1, keyHoldingLedgerCount(in: view))
         {
             return Violation(
                 .unbounded, "the keys of \(id) at node \(node) use \(served.copy.state.keys.cost) bytes", at: world.now
@@ -163,20 +167,21 @@ final class ClusterInspector: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Returns how many ledgers may each have accepted keys up to the limit. Scenario tasks fill a ledger quickly, so
-    /// deleted ledgers count too in runs that have such tasks.
-    private func keyOwnerCount(in view: View) -> Int {
+    /// Returns the number of ledgers that could each have stored idempotency keys up to the size limit. If the run has
+    /// tasks from `ScenarioClients`, which fill a ledger quickly, deleted ledgers are included.
+    private func keyHoldingLedgerCount(in view: View) -> Int {
         histories.values.allSatisfy(\.scenarioEntries.isEmpty) ? view.ledgers.count : Int(view.nextLedger.rawValue) - 1
     }
 
-    /// Tolerance above the limit on archived outcomes, because all steps of a workflow become evictable at once when
-    /// the workflow ends.
+    /// The number of archived outcomes by which a ledger may exceed its limit. The tolerance is needed because all
+    /// steps of a workflow become evictable at once when the workflow ends.
     private static let archivedSlack = 50
 
-    private func inspectBackupReplicas(_ core: NodeCore, at node: Int) -> Violation? {
+    private func inspectBackupReplicas(of core: NodeCore, onNode node: Int) -> Violation? {
         for copy in core.copies {
-            if let violation = checkReplicaIsComplete(copy, at: node, core) { return violation }
-            // An abandoned ledger may have had different entries at the same position.
+            if let violation = checkReplicaIsComplete(copy, onNode: node, core: core) { return violation }
+            // Skip ledgers that have lost data, because their replicas may have different entries at the same log
+            // position.
             if groundTruth.exemptLedgers[copy.id] == nil, let problem = countChecker.countMismatch(in: copy) {
                 return Violation(.falseLiveStats, "node \(node) \(problem)", at: world.now)
             }
@@ -190,9 +195,9 @@ final class ClusterInspector: @unchecked Sendable {
         return nil
     }
 
-    private func updateHistory(_ served: ServedLedger, at node: Int) -> (Invariant, String)? {
+    private func recordAndVerifyCommits(of served: ServedLedger, onNode node: Int) -> (Invariant, String)? {
         let id = served.copy.id
-        // Ignore a deposed primary whose successor lacked entries, because it still has the abandoned entries.
+        // After data loss, ignore a deposed primary, because it still has entries that the new primary has lost.
         if groundTruth.exemptLedgers[id] != nil, groundTruth.view?.ledger(id).map({ served.term < $0.term }) ?? true {
             return nil
         }
@@ -202,9 +207,9 @@ final class ClusterInspector: @unchecked Sendable {
             appliedExemptions[id] = exemptAt
             history.reset()
         }
-        if let problem = history.appendCommittedEntries(served, at: node) { return problem }
-        // A process that exited on a disk fault may have been the only one with the view, before any inspection saw
-        // that view.
+        if let problem = history.appendCommittedEntries(of: served, onNode: node) { return problem }
+        // Skip this check after a disk fault. The only node with the view that raised the feature level may have exited
+        // before any inspection saw that view.
         guard let place = history.firstExtendedEntry, featureLevel < Limits.waitsFeatureLevel,
             !world.nodes.indices.contains(where: { groundTruth.mayExitOnDiskFault($0, since: .zero) })
         else { return nil }
@@ -214,19 +219,19 @@ final class ClusterInspector: @unchecked Sendable {
     private var appliedExemptions: [LedgerID: Instant] = [:]
 
     /// Checks that a replica listed in the newest view holds every committed entry (rule R2).
-    private func checkReplicaIsComplete(_ copy: LedgerCopy, at node: Int, _ core: NodeCore) -> Violation? {
+    private func checkReplicaIsComplete(_ copy: LedgerCopy, onNode node: Int, core: NodeCore) -> Violation? {
         guard let ledger = groundTruth.view?.ledger(copy.id), let history = histories[copy.id],
             ledger.replicas.contains(StoreHolder(name: world.nodes[node].name, store: core.profile.store))
         else { return nil }
         replicaCheckCount += 1
         switch history.isContained(in: copy) {
         case true?:
-            // A damaged replica is intact again only when all its entries are on disk, because the process may exit.
-            // The replica also needs the entries that it may have acknowledged earlier and that the primary does not
-            // yet know to be committed. Those entries are unknown unless the primary was inspected after the data loss.
+            // Mark a damaged replica as intact only if all its entries are on disk, because the process may exit. The
+            // replica must also have the primary's uncommitted entries, which it may have acknowledged before the data
+            // loss. Those entries are known only if the primary was inspected after the data loss.
             let isSeen = lastServed[copy.id].map { $0 > groundTruth.machines[node].lastLoss ?? .zero } ?? false
             if core.unwrittenBytes == 0, copy.last == history.newest, isSeen {
-                groundTruth.markIntact(copy.id, at: node)
+                groundTruth.markReplicaIntact(of: copy.id, onNode: node)
             }
             return nil
         case nil: return nil
@@ -242,7 +247,7 @@ final class ClusterInspector: @unchecked Sendable {
     }
 
     /// Checks that every new task in the ledger was submitted by a client, and is in no other ledger.
-    private func checkNewTasks(_ copy: LedgerCopy) -> Violation? {
+    private func checkNewTasksMatchSubmissions(in copy: LedgerCopy) -> Violation? {
         guard copy.state.tasks.count != checkedTaskCounts[copy.id] else { return nil }
         checkedTaskCounts[copy.id] = copy.state.tasks.count
         // The order must be deterministic, because clients query the tasks that became known most recently.
@@ -251,7 +256,8 @@ final class ClusterInspector: @unchecked Sendable {
             seenTasks.insert(id)
             // An uncommitted task may be discarded and accepted again under its key. The final check detects
             // duplicates.
-            let violation = submissions.checkLedgerTask(id, record.spec, at: world.now, isCommitted: false)
+            let violation = submissions.checkTaskMatchesSubmission(
+                id, spec: record.spec, at: world.now, isCommitted: false)
             if let violation { return violation }
             // Other ledgers adopt the remaining tasks of a ledger whose replicas were destroyed.
             if let other = ledgerOfTask[id], other != copy.id, groundTruth.exemptLedgers[other] == nil {
@@ -269,8 +275,11 @@ final class ClusterInspector: @unchecked Sendable {
         return histories.keys.sorted().first { TaskID.tag(of: $0) == id.ledgerTag }
     }
 
-    /// Returns whether a served ledger has evicted the task. `LedgerHistory` does not know of evictions before its last
-    /// reset. A replica created from a snapshot knows only the highest evicted ID, not the individual tasks.
+    /// Returns whether a ledger's primary has evicted the task.
+    ///
+    /// This method reads the nodes' state, because `LedgerHistory` does not know of evictions before its last reset. A
+    /// replica that was created from a snapshot knows only the highest evicted ID, so a missing task with an ID up to
+    /// that ID also counts as evicted.
     func isEvicted(_ id: TaskID) -> Bool {
         let isPast = history(of: id)?.end == nil
         return world.nodes.contains { node in
@@ -289,25 +298,26 @@ final class ClusterInspector: @unchecked Sendable {
         ledger(containing: id).flatMap { histories[$0]?.tasks[id] }
     }
 
-    /// Returns whether the task is exempt from checks, because all replicas of its ledger were destroyed after the task
-    /// was sent at `since`.
-    func isExemptFromChecks(_ id: TaskID, since: Instant?) -> Bool {
+    /// Returns whether the task is exempt from checks, because its ledger may have lost committed entries after the
+    /// task was sent. If the send time is nil, such a loss at any time counts.
+    func isExemptFromChecks(_ id: TaskID, sentAt: Instant?) -> Bool {
         // Consider both the ledger that accepted the task and any ledger that has adopted it since.
         let owners = [ledgerOfTask[id]] + groundTruth.exemptLedgers.keys.filter { TaskID.tag(of: $0) == id.ledgerTag }
         guard let at = owners.compactMap({ $0.flatMap { groundTruth.exemptLedgers[$0] } }).max() else { return false }
-        return since.map { $0 <= at + .seconds(1) } ?? true
+        return sentAt.map { $0 <= at + .seconds(1) } ?? true
     }
 
     /// Returns whether the task's idempotency key is exempt from checks. Data loss in any ledger counts, because the
     /// key's shard may have moved.
-    func isKeyExempt(_ id: TaskID, since: Instant?) -> Bool {
-        isExemptFromChecks(id, since: since)
+    func isIdempotencyKeyExempt(of id: TaskID, sentAt: Instant?) -> Bool {
+        isExemptFromChecks(id, sentAt: sentAt)
             || (Array(groundTruth.exemptLedgers.values) + Array(groundTruth.damagedLedgers.values)).contains { at in
-                since.map { $0 <= at + .seconds(1) } ?? true
+                sentAt.map { $0 <= at + .seconds(1) } ?? true
             }
     }
 
-    /// Returns the task's record from its primary, or otherwise from any backup replica.
+    /// Returns the task's record and the node that has it, preferring the ledger's primary over a backup replica.
+    /// `isServed` is true for the primary. Returns nil if no running node has the task.
     func findTaskRecord(of id: TaskID) -> (record: TaskRecord, node: Int, isServed: Bool)? {
         for node in world.nodes {
             let record = node.inspect { core in core.servedLedgers.lazy.compactMap { $0.copy.state[id] }.first } ?? nil
@@ -348,9 +358,10 @@ struct ReadyList {
 
     init(at: Instant) { self.at = at }
 
-    /// Returns whether a new snapshot is due. Large ledgers get one per second, because a snapshot visits every task.
-    static func isSnapshotDue(after last: Instant?, tasks: Int, at now: Instant) -> Bool {
-        tasks < 300 || last.map { now - $0 >= .seconds(1) } ?? true
+    /// Returns whether a new snapshot of the ready tasks should be taken. A node with 300 or more tasks gets at most
+    /// one snapshot per second, because a snapshot visits every task.
+    static func isSnapshotDue(lastTakenAt last: Instant?, taskCount: Int, at now: Instant) -> Bool {
+        taskCount < 300 || last.map { now - $0 >= .seconds(1) } ?? true
     }
 
     /// Returns the static sort key that `ReadyQueue` uses. A task with a smaller key starts first.
@@ -359,13 +370,18 @@ struct ReadyList {
     }
 
     /// Adds the ready tasks of a ledger to the snapshot.
-    /// - Parameter type: A task type that the node cannot run. Such tasks, like worker tasks, are left out of `best`.
-    mutating func addReadyTasks(_ copy: LedgerCopy, excluding type: String?, isFenced: Bool) {
+    /// - Parameters:
+    ///   - type: A task type that the node cannot run, or nil. Tasks of this type and tasks for external workers are
+    ///     left out of `best`.
+    ///   - isFenced: Whether the ledger's tasks may still be held back after a failover. If true, none is added to
+    ///     `best`.
+    mutating func addReadyTasks(of copy: LedgerCopy, excludingType type: String?, isFenced: Bool) {
         guard copy.state.usage.unfinishedCount > 0, copy.state.usage.unfinishedCount < 2000 else { return }
         for record in copy.state.tasks where record.status == .pending {
             let id = record.id
             pending.insert(id)
-            // A task that has lost a lease may also be waiting for a fencing delay.
+            // Exclude tasks that were leased before, because they may be held back until the previous lease has
+            // certainly expired.
             if !isFenced, record.attempts == 0, record.spec.type != type, record.spec.type != SimulatedWorkers.taskType
             {
                 best.append(

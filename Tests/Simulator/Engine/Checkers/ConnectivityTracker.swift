@@ -10,8 +10,8 @@ import ApusViews
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class ConnectivityTracker: @unchecked Sendable {
-    /// The lifetime of a permit. A node starts a task only if a quorum has responded to a request sent less than this
-    /// long ago (rule R3).
+    /// How long a node may start tasks after it sent a request that a quorum acknowledged. This is the lifetime of the
+    /// node's permit (rule R3).
     static let fence = Duration.seconds(2)
     /// Tolerance for clock drift and for the interval between two samples.
     static let slack = Duration.milliseconds(250)
@@ -34,33 +34,40 @@ final class ConnectivityTracker: @unchecked Sendable {
         guard isEnabled else { return }
         trackNewNodes()
         let now = world.now
-        for a in 0..<nodeCount {
-            for b in 0..<nodeCount where a < b && areConnected(a, b) { lastContact[a * nodeCount + b] = now }
+        for firstNode in 0..<nodeCount {
+            for secondNode in 0..<nodeCount where firstNode < secondNode && isNodeConnected(firstNode, to: secondNode) {
+                lastContact[firstNode * nodeCount + secondNode] = now
+            }
         }
     }
 
-    private func areConnected(_ a: Int, _ b: Int) -> Bool {
-        [a, b].allSatisfy { world.nodes[$0].isUp && !world.nodes[$0].isPaused }
-            && !world.network.isCut(from: a, to: b) && !world.network.isCut(from: b, to: a)
+    private func isNodeConnected(_ firstNode: Int, to secondNode: Int) -> Bool {
+        [firstNode, secondNode].allSatisfy { world.nodes[$0].isUp && !world.nodes[$0].isPaused }
+            && !world.network.isCut(from: firstNode, to: secondNode)
+            && !world.network.isCut(from: secondNode, to: firstNode)
     }
 
     private func trackNewNodes() {
         let nodes = world.nodes.count
         guard nodes > nodeCount else { return }
         var newLast = Array(repeating: world.now, count: nodes * nodes)
-        for a in 0..<nodeCount {
-            for b in 0..<nodeCount { newLast[a * nodes + b] = lastContact[a * nodeCount + b] }
+        for firstNode in 0..<nodeCount {
+            for secondNode in 0..<nodeCount {
+                newLast[firstNode * nodes + secondNode] = lastContact[firstNode * nodeCount + secondNode]
+            }
         }
         lastContact = newLast
         nodeCount = nodes
     }
 
-    private func timeSinceContact(_ a: Int, _ b: Int) -> Duration {
-        a == b || areConnected(a, b) ? .zero : world.now - lastContact[min(a, b) * nodeCount + max(a, b)]
+    private func timeSinceContact(between firstNode: Int, and secondNode: Int) -> Duration {
+        firstNode == secondNode || isNodeConnected(firstNode, to: secondNode)
+            ? .zero : world.now - lastContact[min(firstNode, secondNode) * nodeCount + max(firstNode, secondNode)]
     }
 
-    /// Returns why the node must not start tasks now, or nil if the node may have a permit.
-    func fencingReason(for node: Int) -> String? {
+    /// Returns why the node must not start tasks now, or nil if the node was in contact with a quorum recently enough
+    /// to start tasks.
+    func reasonToForbidStarts(onNode node: Int) -> String? {
         guard isEnabled, node < nodeCount, let view = world.nodes[node].inspect({ $0.view }) ?? nil else { return nil }
         var reachableVoters = 0
         var silences: [Duration] = []
@@ -68,7 +75,9 @@ final class ConnectivityTracker: @unchecked Sendable {
             guard let other = groundTruth.nodeIndex(named: voter.name), other < nodeCount else { continue }
             // A permit can also be relayed by a third node, which must have been connected to both nodes.
             let silence =
-                (0..<nodeCount).map { max(self.timeSinceContact(node, $0), self.timeSinceContact($0, other)) }.min()
+                (0..<nodeCount).map {
+                    max(self.timeSinceContact(between: node, and: $0), self.timeSinceContact(between: $0, and: other))
+                }.min()
                 ?? .zero
             if silence <= Self.fence * 1.02 + Self.slack { reachableVoters += 1 }
             silences.append(silence)

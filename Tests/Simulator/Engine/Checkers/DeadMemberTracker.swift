@@ -1,7 +1,7 @@
 import ApusPrimitives
 
-/// Tracks the members that each node considers dead or departed, to check that such a generation never becomes alive
-/// again.
+/// Tracks the members that each node considers dead or departed, to check that no node later considers the same
+/// `NodeID` alive again.
 ///
 /// A node's record is cleared when the node restarts or rejoins under a new generation.
 struct DeadMemberTracker {
@@ -13,16 +13,17 @@ struct DeadMemberTracker {
 
     private var observers: [Int: ObserverState] = [:]
 
-    /// Records a node's current member list.
+    /// Records a node's current member list, and searches it for a member that has come back to life.
     /// - Parameters:
     ///   - members: The members that the node knows, and whether the node considers each alive.
-    ///   - start: The start count of the node's process.
-    /// - Returns: A member that the node considered dead or departed earlier and now considers alive, or nil.
+    ///   - startCount: The number of times that the node's process was started.
+    /// - Returns: A member that the node considered dead or departed earlier and now considers alive, or nil if there
+    ///   is none.
     mutating func findResurrectedMember(
-        _ members: [(id: NodeID, isLiving: Bool)], by observer: NodeID, start: Int, at node: Int
+        among members: [(id: NodeID, isLiving: Bool)], seenBy observer: NodeID, startCount: Int, onNode node: Int
     ) -> NodeID? {
-        if observers[node].map({ $0.observer != observer || $0.start != start }) ?? true {
-            observers[node] = ObserverState(observer: observer, start: start)
+        if observers[node].map({ $0.observer != observer || $0.start != startCount }) ?? true {
+            observers[node] = ObserverState(observer: observer, start: startCount)
         }
         for member in members {
             if member.isLiving {

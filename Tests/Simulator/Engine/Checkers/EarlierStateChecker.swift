@@ -26,8 +26,9 @@ struct EarlierStateChecker {
     let groundTruth: GroundTruth
 
     /// The queried time as a wall-clock timestamp.
-    var timestamp: Timestamp { VirtualClock.trueTimestamp(time) }
-    /// The bounds of the queried time, allowing for the error of any node's clock.
+    var timestamp: Timestamp { VirtualClock.trueTimestamp(at: time) }
+    /// The queried time minus the greatest clock error. An event before this instant precedes the queried time on every
+    /// node's clock.
     private var certainlyBefore: Instant { time - groundTruth.clockError - .milliseconds(20) }
     private var certainlyAfter: Instant { time + groundTruth.clockError + .milliseconds(20) }
 
@@ -50,17 +51,18 @@ struct EarlierStateChecker {
         case .success(.found(let state)):
             if known.sentAt > certainlyAfter { return "existed, but it was sent at \(known.sentAt)" }
             if state.run > 1, !mayBeRetried { return "was in run \(state.run), but no retry was requested" }
-            return outcomeProblem(state) ?? priorityProblem(state) ?? attemptProblem(state)
+            return outcomeProblem(in: state) ?? priorityProblem(in: state) ?? attemptProblem(in: state)
         case .failure: return nil
         }
     }
 
-    private func outcomeProblem(_ state: TaskSnapshot) -> String? {
+    private func outcomeProblem(in state: TaskSnapshot) -> String? {
         for run in 1...max(known.run, state.run) {
             guard let reported = known.reportedOutcomes[run]?.outcome, let end = reported.finishedAt else { continue }
             let isBefore = timestamp.milliseconds < end
             let hasEnded =
-                timestamp.milliseconds >= end + 2 * groundTruth.clockError.milliseconds && !wasRecordedLate(run)
+                timestamp.milliseconds >= end + 2 * groundTruth.clockError.milliseconds
+                && !mayHaveRecordedOutcomeLate(ofRun: run)
             if state.run < run, hasEnded {
                 return "was in run \(state.run), but a later run was reported as \(reported)"
             }
@@ -86,16 +88,17 @@ struct EarlierStateChecker {
         return nil
     }
 
-    /// Returns whether the ledger has failed over since an attempt of this run began. The new primary may have revoked
-    /// the lease before it learned of the outcome, so the task counts as unfinished until then.
-    private func wasRecordedLate(_ run: UInt32) -> Bool {
+    /// Returns whether the outcome of a run may have been recorded late, because the ledger failed over after an
+    /// attempt of that run began. The new primary may have revoked the lease before it learned of the outcome, and the
+    /// task counts as unfinished in between.
+    private func mayHaveRecordedOutcomeLate(ofRun run: UInt32) -> Bool {
         let ledger = groundTruth.view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }
         return world.observations.runs(of: id).contains {
             $0.token.run == run && $0.token.term < ledger?.term ?? $0.token.term.next
         }
     }
 
-    private func priorityProblem(_ state: TaskSnapshot) -> String? {
+    private func priorityProblem(in state: TaskSnapshot) -> String? {
         let priority = state.spec.priority
         if known.firstChangeRequestedAt.map({ $0 > certainlyAfter }) ?? true, priority != known.task.spec.priority {
             return
@@ -107,17 +110,18 @@ struct EarlierStateChecker {
         return nil
     }
 
-    private func attemptProblem(_ state: TaskSnapshot) -> String? {
+    private func attemptProblem(in state: TaskSnapshot) -> String? {
         guard isFaultFree, state.interruptions == 0 else { return nil }
         let runs = world.observations.runs(of: id).filter { $0.token.run == state.run }
-        // A released attempt also uses an attempt number. That attempt counts if the owner learned of its start.
+        // Use the highest attempt number as the upper bound, because an attempt that was released also uses a number,
+        // and is counted if the owner learned of its start.
         let most = runs.filter { $0.began < certainlyAfter }.map(\.token.attempt).max() ?? 0
         let least = UInt32(runs.count { $0.began + Self.lag < certainlyBefore })
         // The last attempt may be about to start, or be waiting for its commit on a slow disk. The attempt may also
         // have been cancelled or released before it started.
         let isBeginning = [.processing, .cancelled, .pending].contains(state.status)
-        // A lost lease response loses the attempts in it, and some workers do not report which attempts they have
-        // started.
+        // Skip tasks for external workers. Their attempts never start if a lease response is lost, and some workers do
+        // not report which attempts they have started.
         let isForWorkers = known.task.spec.type == SimulatedWorkers.taskType
         guard isForWorkers || (least...max(least, most + (isBeginning ? 1 : 0))).contains(state.attempt) else {
             return

@@ -16,10 +16,10 @@ final class ExportChecker: @unchecked Sendable {
     let began: Instant
     private let groundTruth: GroundTruth
     private let submissions: Submissions
-    /// The tasks of fully committed ledgers when the backup began, including workflows, schedule firings and
-    /// deliveries. Never iterated.
+    /// The IDs of the tasks that were known to be committed when the backup began, including workflows, tasks created
+    /// by schedules, and callback deliveries. Never iterated, because set order is not deterministic.
     private var committed: Set<TaskID> = []
-    /// The IDs that the backup contains so far. Never iterated.
+    /// The IDs of the tasks that the backup contains so far. Never iterated, because set order is not deterministic.
     private var exported: Set<TaskID> = []
     private var openWorkflow: TaskID?
     private var formatError: String?
@@ -76,7 +76,11 @@ final class ExportChecker: @unchecked Sendable {
             for served in node.inspect({ $0.servedLedgers }) ?? []
             where newest.ledger(served.copy.id)?.term == served.term {
                 let state = served.copy.state
-                guard let missing = StepMeter.withoutCounting({ state.tasks.first { isMissing($0, state) } }) else {
+                guard
+                    let missing = StepMeter.withoutCounting({
+                        state.tasks.first { isMissingFromBackup($0, ledgerState: state) }
+                    })
+                else {
                     continue
                 }
                 return Violation(
@@ -88,7 +92,7 @@ final class ExportChecker: @unchecked Sendable {
         return nil
     }
 
-    private func isMissing(_ record: TaskRecord, _ state: LedgerState) -> Bool {
+    private func isMissingFromBackup(_ record: TaskRecord, ledgerState state: LedgerState) -> Bool {
         guard !exported.contains(record.id) else { return false }
         // The backup may omit a finished step whose workflow has been evicted.
         if let root = record.spec.workflow?.workflow, state[root] == nil { return false }

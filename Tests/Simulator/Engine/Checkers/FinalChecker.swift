@@ -40,8 +40,8 @@ struct FinalChecker {
                 "view \(view.number) has the members \(view.members.map(\.id)), but the live nodes are \(living.sorted())"
         }
         for ledger in view.ledgers
-        where groundTruth.exemptLedgers[ledger.id] == nil || ledger.replicas.contains(where: isMember) {
-            if let problem = replicationProblem(of: ledger, view) { return problem }
+        where groundTruth.exemptLedgers[ledger.id] == nil || ledger.replicas.contains(where: isViewMember) {
+            if let problem = replicationProblem(of: ledger, in: view) { return problem }
         }
         for member in view.members
         where !view.ledgers.contains(where: { $0.founder == member.replica && $0.primary == $0.founder }) {
@@ -50,11 +50,11 @@ struct FinalChecker {
         return nil
     }
 
-    private func isMember(_ replica: StoreHolder) -> Bool {
+    private func isViewMember(_ replica: StoreHolder) -> Bool {
         groundTruth.view?.members.contains { $0.replica == replica } ?? false
     }
 
-    private func replicationProblem(of ledger: LedgerAssignment, _ view: View) -> String? {
+    private func replicationProblem(of ledger: LedgerAssignment, in view: View) -> String? {
         guard let node = groundTruth.nodeIndex(named: ledger.primary.name) else {
             return "\(ledger.id) has an unknown primary"
         }
@@ -88,7 +88,7 @@ struct FinalChecker {
             return
                 "\(count) tasks of \(ledger) at node \(node.index) are unfinished: \(task.id) (\(task.spec.type)) is "
                 + "\(task.status.name), \(cause.map { "\($0)" } ?? "no wait reason"), "
-                + "in \(String(describing: groundTruth.view?.settings.queue(task.spec.queue))), "
+                + "in \(String(describing: groundTruth.view?.settings.queueSettings(named: task.spec.queue))), "
                 + "attempt \(task.attempts), \(task.interruptions) interruptions, lease \(task.lease.map { "\($0)" } ?? "none"); "
                 + task.transitions(acceptedBy: nil).map { "\($0.kind) \($0.run)/\($0.attempt ?? 0) \($0.at)" }
                 .joined(separator: ", ")
@@ -99,7 +99,7 @@ struct FinalChecker {
     /// Checks that the cluster is healthy, and that every acknowledged task has the correct outcome.
     func firstViolation() -> Violation? {
         let now = world.now
-        if let call = clients.findOverdueCall() { return Violation(.noResponse, call, at: now) }
+        if let call = clients.describeOverdueCall() { return Violation(.noResponse, call, at: now) }
         // Every disk that knew the cluster was destroyed, so the cluster cannot recover.
         if allowsDataLoss,
             world.nodes.allSatisfy({ $0.inspect { $0.view } ?? nil == nil }) || groundTruth.hasLostAllMembers
@@ -118,33 +118,38 @@ struct FinalChecker {
         }
         let registry = world.redis?.results ?? [:]
         for id in submissions.ids {
-            guard let known = submissions[id], !inspector.isExemptFromChecks(id, since: known.sentAt) else { continue }
-            if let violation = checkFinalOutcome(id, known, records[id], registry[id]?.document) { return violation }
+            guard let known = submissions[id], !inspector.isExemptFromChecks(id, sentAt: known.sentAt) else { continue }
+            if let violation = checkFinalOutcome(
+                of: id, submission: known, record: records[id], registryDocument: registry[id]?.document)
+            {
+                return violation
+            }
             // Two tasks under one idempotency key are a violation if both still exist and neither is exempt.
             guard known.task.spec.idempotency != nil, let first = submissions.taskID(forSerial: known.serial),
                 first != id,
-                !inspector.isKeyExempt(first, since: known.sentAt), records[id] != nil || registry[id] != nil,
+                !inspector.isIdempotencyKeyExempt(of: first, sentAt: known.sentAt),
+                records[id] != nil || registry[id] != nil,
                 records[first] != nil || registry[first] != nil
             else { continue }
             return Violation(.keyTwice, "\(known.serial) exists as both \(first) and \(id)", at: now)
         }
         let results = ResultChecker(world: world, groundTruth: groundTruth) { [inspector, submissions] id in
-            inspector.isExemptFromChecks(id, since: submissions[id]?.sentAt)
+            inspector.isExemptFromChecks(id, sentAt: submissions[id]?.sentAt)
         }
         if let violation = results.firstViolation(in: records) { return violation }
         if let violation = WorkflowChecker(self).firstViolation(in: records) { return violation }
         if let violation = TopicChecker(self).firstViolation(in: records) { return violation }
         if let violation = CallbackChecker(self).firstViolation(in: records) { return violation }
-        return checkRegistryWrites()
+        return checkRegistryWritesWereCommitted()
     }
 
-    /// Checks that a task received the same outcomes for its dependencies as clients did.
-    private func checkParents(of record: TaskRecord) -> Violation? {
+    /// Checks that the outcomes which a task recorded for its dependencies match the outcomes that clients saw.
+    private func checkDependencyOutcomes(of record: TaskRecord) -> Violation? {
         guard submissions.lastBulkRetry == nil else { return nil }
         for (parent, outcome) in zip(record.spec.dependencies.parents, record.parents) {
             guard let outcome, let known = submissions[parent], !known.isRetryRequested,
                 !responseChecker.mayBePurged(parent),
-                !inspector.isExemptFromChecks(parent, since: known.sentAt)
+                !inspector.isExemptFromChecks(parent, sentAt: known.sentAt)
             else { continue }
             if outcome.end == .lost, responseChecker.mayBeLostWithRegistry(parent) { continue }
             let reported = known.reportedOutcomes[1]?.outcome.status.name
@@ -159,11 +164,11 @@ struct FinalChecker {
 
     /// Checks that every outcome ever written to the registry was committed, including outcomes that were later
     /// overwritten.
-    private func checkRegistryWrites() -> Violation? {
+    private func checkRegistryWritesWereCommitted() -> Violation? {
         for (id, token) in world.redis?.writes ?? [] {
             guard let history = inspector.history(of: id),
                 let end = token.run == history.run ? history.end?.token : history.earlierEnds[token.run], end != token,
-                !inspector.isExemptFromChecks(id, since: submissions[id]?.sentAt)
+                !inspector.isExemptFromChecks(id, sentAt: submissions[id]?.sentAt)
             else { continue }
             return Violation(
                 .registryDiffers, "\(id) finished under \(end), but the registry had it under \(token)", at: world.now)
@@ -178,14 +183,14 @@ struct FinalChecker {
         }
     }
 
-    /// Returns whether the task's last handler run ended more than 30 s ago. False for a task that never ran, which may
-    /// have finished just now.
+    /// Returns whether the task's last handler run ended more than 30 s ago. Returns false for a task that never ran,
+    /// because such a task may have finished just now.
     private func hasEndedLongAgo(_ id: TaskID) -> Bool {
         world.observations.runs(of: id).last?.ended.map { world.now - $0 > .seconds(30) } ?? false
     }
 
     private func checkFinalOutcome(
-        _ id: TaskID, _ known: Submissions.KnownTask, _ record: TaskRecord?, _ document: [UInt8]?
+        of id: TaskID, submission known: Submissions.KnownTask, record: TaskRecord?, registryDocument document: [UInt8]?
     ) -> Violation? {
         let now = world.now
         var stored = document.flatMap { ReportedOutcome(document: $0) }
@@ -212,12 +217,12 @@ struct FinalChecker {
             return Violation(
                 .changeLost, "\(id) is \(outcome), but was reported to be in run \(known.run) at \(reported)", at: now)
         }
-        if let violation = submissions.checkReportedOutcome(id, outcome, at: now)
-            ?? responseChecker.checkOutcomeIsPossible(id, outcome)
+        if let violation = submissions.recordAndCheckOutcome(of: id, outcome: outcome, at: now)
+            ?? responseChecker.checkOutcomeIsPossible(for: id, outcome: outcome)
         {
             return violation
         }
-        if let record, let violation = checkParents(of: record) { return violation }
+        if let record, let violation = checkDependencyOutcomes(of: record) { return violation }
         if let record, record.status == .completed, let token = record.finalToken,
             !world.observations.runs(of: id).contains(where: { $0.token == token && $0.end == .completed })
         {

@@ -29,7 +29,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         case interrupted = "interrupted"
         /// A fault affected the earlier attempt's node or its links.
         case fault
-        /// A view removed the earlier attempt's node although the node had no fault.
+        /// The earlier attempt's node was removed from the cluster view although the node had no fault.
         case suspicion = "false suspicion"
         /// The network loses packets even without a fault, or is so slow that a worker's lease expires.
         case unreliableNetwork = "unreliable network"
@@ -48,17 +48,18 @@ final class HandlerRunChecker: @unchecked Sendable {
     private(set) var priorityChecks = 0
     private(set) var startsDuringAnyPause = 0
 
-    /// A violation that is confirmed only after the next inspection, which may reveal a data loss or a view that
-    /// explains it.
+    /// A possible violation that is reported only after the next inspection of the nodes, because that inspection may
+    /// reveal a data loss or a view change that explains it.
     private struct SuspectedViolation {
-        /// The earlier run that was repeated or overlapped without a known cause.
+        /// The earlier handler run that was repeated or overlapped without a known cause. Nil for other kinds of
+        /// violation.
         var earlier: Observations.HandlerRun?
         var task: TaskID
         var violation: Violation
     }
     private var suspectedViolations: [SuspectedViolation] = []
-    /// The node's identity at the start of each attempt, because a process may later rejoin under a new generation.
-    /// Never iterated.
+    /// The `NodeID` that the executing node had when each attempt started. Recorded because a process may later rejoin
+    /// under a new generation. Never iterated, because dictionary order is not deterministic.
     private var identities: [AttemptKey: NodeID] = [:]
 
     private struct AttemptKey: Hashable {
@@ -66,8 +67,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         var token: FencingToken
     }
     private var random: SeededGenerator
-    /// The first violation that `handleStart` found. The simulation polls this property, because an observer cannot
-    /// stop the run.
+    /// The first violation that `recordAndCheckStart` found, or nil if there is none. The simulation polls this
+    /// property, because an observer cannot stop the run.
     private(set) var firstViolation: Violation?
 
     init(
@@ -84,58 +85,65 @@ final class HandlerRunChecker: @unchecked Sendable {
     }
 
     /// Records and checks a run that has just started. Called from inside the process that runs the handler.
-    func handleStart(of index: Int) {
+    func recordAndCheckStart(ofRunAt index: Int) {
         let run = world.observations.runs[index]
         runCount += 1
         identities[AttemptKey(task: run.task, token: run.token)] = world.nodes[run.node].identity
         guard firstViolation == nil else { return }
         let earlier = world.observations.runs(of: run.task).dropLast()
-        firstViolation = checkStart(run, after: Array(earlier))
+        firstViolation = checkStartIsAllowed(run, after: Array(earlier))
     }
 
-    private func checkStart(_ run: Observations.HandlerRun, after earlier: [Observations.HandlerRun]) -> Violation? {
+    private func checkStartIsAllowed(_ run: Observations.HandlerRun, after earlier: [Observations.HandlerRun])
+        -> Violation?
+    {
         let now = world.now
         let known = submissions[run.task]
-        let isExempt = inspector.isExemptFromChecks(run.task, since: known?.sentAt)
-        let what = "\(run.task) under \(run.token) at node \(run.node)"
+        let isExempt = inspector.isExemptFromChecks(run.task, sentAt: known?.sentAt)
+        let runDescription = "\(run.task) under \(run.token) at node \(run.node)"
         if !isExempt {
-            func recordSuspectedViolation(_ property: Invariant, _ detail: String) {
+            func recordSuspectedViolation(of property: Invariant, detail: String) {
                 suspectedViolations.append(
                     SuspectedViolation(earlier: nil, task: run.task, violation: Violation(property, detail, at: now)))
             }
             if let other = earlier.first(where: { $0.token == run.token }) {
-                recordSuspectedViolation(.tokenTwice, "\(what) already started at node \(other.node)")
+                recordSuspectedViolation(
+                    of: .tokenTwice, detail: "\(runDescription) already started at node \(other.node)")
             } else if run.worker == nil, plan.checksFence, !groundTruth.mayHaveFalseExitProof,
                 let other = earlier.first(where: { $0.token > run.token })
             {
                 let late = (now - other.began).milliseconds
                 recordSuspectedViolation(
-                    .lateStart, "\(what) started \(late) ms after \(other.token) at node \(other.node)")
+                    of: .lateStart,
+                    detail: "\(runDescription) started \(late) ms after \(other.token) at node \(other.node)")
             } else if known?.task.spec.delivery == .atMostOnce,
                 let other = earlier.first(where: { $0.token.run == run.token.run })
             {
                 recordSuspectedViolation(
-                    .onceTwice, "\(what) already started under \(other.token) at node \(other.node)")
+                    of: .onceTwice,
+                    detail: "\(runDescription) already started under \(other.token) at node \(other.node)")
             }
             if let problem = checkpointProblem(run, after: earlier) {
-                recordSuspectedViolation(.checkpointLost, "\(what) \(problem)")
+                recordSuspectedViolation(of: .checkpointLost, detail: "\(runDescription) \(problem)")
             }
             if let known {
-                if let violation = checkStartTime(run, known) { return violation }
-                checkOrderingKey(run, known, what)
+                if let violation = checkStartTime(of: run, against: known) { return violation }
+                checkOrderingKeyIsRespected(by: run, submission: known, runDescription: runDescription)
             }
-            if let known, let reason = blockedReason(known.task.spec.dependencies) {
-                recordSuspectedViolation(.startedBlocked, "\(what) started, but only \(reason)")
+            if let known, let reason = blockedReason(for: known.task.spec.dependencies) {
+                recordSuspectedViolation(of: .startedBlocked, detail: "\(runDescription) started, but only \(reason)")
             }
         }
         if let (reported, at) = known?.reportedOutcomes[run.token.run], !isExempt,
-            duplicateCause(run, since: at - .seconds(5)) == nil,
-            earlier.allSatisfy({ duplicateCause($0, since: $0.began) == nil })
+            causeForRepeating(run, since: at - .seconds(5)) == nil,
+            earlier.allSatisfy({ causeForRepeating($0, since: $0.began) == nil })
         {
             return Violation(
-                .causelessDuplicate, "\(what) started after it was reported to a client as \(reported)", at: now)
+                .causelessDuplicate, "\(runDescription) started after it was reported to a client as \(reported)",
+                at: now)
         }
-        // Only attempts of the same run are duplicates, because a new run is requested by a client.
+        // Compare only attempts with the same run number. A later run is not a duplicate, because a client requested it
+        // with a retry.
         for other in earlier where other.token.run == run.token.run {
             if case .failed? = other.end { continue }
             if other.end == .suspended { continue }
@@ -145,14 +153,14 @@ final class HandlerRunChecker: @unchecked Sendable {
             {
                 continue
             }
-            guard let cause = duplicateCause(other, since: other.began) ?? (isExempt ? .destroyed : nil) else {
+            guard let cause = causeForRepeating(other, since: other.began) ?? (isExempt ? .destroyed : nil) else {
                 let before = other.end.map { "\($0)" } ?? "runs"
                 suspectedViolations.append(
                     SuspectedViolation(
                         earlier: other, task: run.task,
                         violation: Violation(
                             .causelessDuplicate,
-                            "\(what) started although attempt \(other.token) at node \(other.node) \(before), and no fault "
+                            "\(runDescription) started although attempt \(other.token) at node \(other.node) \(before), and no fault "
                                 + "affected that node", at: now)))
                 continue
             }
@@ -161,12 +169,13 @@ final class HandlerRunChecker: @unchecked Sendable {
         return nil
     }
 
-    /// Returns a problem if the run starts with the wrong checkpoint. Each attempt that saves a checkpoint stores the
-    /// value that it received plus 1.
+    /// Returns a description of the problem if the handler run starts with the wrong checkpoint, or nil if the
+    /// checkpoint is valid. Checkpoints are counters: an attempt saves the value that it received plus 1.
     private func checkpointProblem(_ run: Observations.HandlerRun, after earlier: [Observations.HandlerRun]) -> String?
     {
         let before = earlier.filter { $0.token < run.token }
-        // Completion clears the checkpoint, and a step that was undone runs again without it.
+        // Ignore checkpoints up to the last completed run, because completion clears the checkpoint and a compensated
+        // step runs again without it.
         let cleared = before.filter { $0.end == .completed && $0.token.run < run.token.run }.map(\.token.run).max() ?? 0
         let saved = before.lazy.filter { $0.hasSaved && $0.token.run > cleared }.map { $0.checkpoint + 1 }.max() ?? 0
         let sent = before.lazy.filter(\.hasRequestedSave).map { $0.checkpoint + 1 }.max() ?? 0
@@ -175,24 +184,26 @@ final class HandlerRunChecker: @unchecked Sendable {
             "started with checkpoint \(run.checkpoint), but the last saved checkpoint is \(saved) and the last sent is \(sent)"
     }
 
-    /// Returns why the observed handler runs show that a dependent task must not start yet, or nil if the task may
-    /// start.
-    private func blockedReason(_ dependencies: TaskDependencies) -> String? {
+    /// Returns why a task with these dependencies must not start yet, based on the observed handler runs. Returns nil
+    /// if the task may start.
+    private func blockedReason(for dependencies: TaskDependencies) -> String? {
         guard dependencies.onFailure != .run else { return nil }
         let completed = dependencies.parents.count { parent in
-            inspector.isExemptFromChecks(parent, since: submissions[parent]?.sentAt)
+            inspector.isExemptFromChecks(parent, sentAt: submissions[parent]?.sentAt)
                 || world.observations.runs(of: parent).contains { $0.end == .completed }
         }
         guard completed < min(Int(dependencies.needed ?? .max), dependencies.parents.count) else { return nil }
         return "\(completed) of its \(dependencies.parents.count) dependencies have completed"
     }
 
-    /// Checks that tasks with the same ordering key run one at a time. Also checks that a task's first run does not
-    /// start after a task that was submitted once this task had been accepted.
-    private func checkOrderingKey(_ run: Observations.HandlerRun, _ known: Submissions.KnownTask, _ what: String) {
+    /// Checks that tasks with the same ordering key run one at a time and in order. If task A was accepted before task
+    /// B was submitted, the first run of A must not start after B has started.
+    private func checkOrderingKeyIsRespected(
+        by run: Observations.HandlerRun, submission known: Submissions.KnownTask, runDescription: String
+    ) {
         guard let key = known.task.spec.orderingKey else { return }
         for id in submissions.taskIDs(withOrderingKey: key) where id != run.task {
-            guard let other = submissions[id], !inspector.isExemptFromChecks(id, since: other.sentAt) else { continue }
+            guard let other = submissions[id], !inspector.isExemptFromChecks(id, sentAt: other.sentAt) else { continue }
             let runs = world.observations.runs(of: id)
             if let begun = runs.first, run.token.run == 1, known.acceptedAt.map({ $0 < other.sentAt }) ?? false {
                 suspectedViolations.append(
@@ -200,29 +211,29 @@ final class HandlerRunChecker: @unchecked Sendable {
                         earlier: nil, task: run.task,
                         violation: Violation(
                             .outOfOrder,
-                            "\(what) started, but \(id), a later task with the same ordering key, started at \(begun.began)",
+                            "\(runDescription) started, but \(id), a later task with the same ordering key, started at \(begun.began)",
                             at: world.now)))
                 return
             }
-            if let last = runs.last, last.end == nil, duplicateCause(last, since: last.began) == nil {
+            if let last = runs.last, last.end == nil, causeForRepeating(last, since: last.began) == nil {
                 suspectedViolations.append(
                     SuspectedViolation(
                         earlier: last, task: id,
                         violation: Violation(
                             .outOfOrder,
-                            "\(what) started while \(id), which has the same ordering key, is running at node \(last.node)",
+                            "\(runDescription) started while \(id), which has the same ordering key, is running at node \(last.node)",
                             at: world.now)))
             }
         }
     }
 
-    /// Checks that the tasks of a schedule run one at a time. Must be called from outside any node's process, because
-    /// the caller has to look up the firing.
-    func checkScheduleOverlap(_ run: Observations.HandlerRun, _ firing: Firing) {
-        for id in submissions.schedules.tasks(of: firing.schedule).suffix(100) where id != run.task {
+    /// Checks that no other task of the same schedule is running when `run` starts. Must be called from outside any
+    /// node's process, because the caller has to read `firing` from a ledger.
+    func checkScheduleOverlap(of run: Observations.HandlerRun, firing: Firing) {
+        for id in submissions.schedules.taskIDs(ofSchedule: firing.schedule).suffix(100) where id != run.task {
             guard let last = world.observations.runs(of: id).last, last.end == nil, last.began <= run.began,
-                !inspector.isExemptFromChecks(id, since: submissions.schedules.firstSeenTime(of: id)),
-                duplicateCause(last, since: last.began) == nil
+                !inspector.isExemptFromChecks(id, sentAt: submissions.schedules.firstSeenTime(of: id)),
+                causeForRepeating(last, since: last.began) == nil
             else { continue }
             suspectedViolations.append(
                 SuspectedViolation(
@@ -238,8 +249,8 @@ final class HandlerRunChecker: @unchecked Sendable {
     func resolveSuspectedViolations() -> Violation? {
         defer { suspectedViolations = [] }
         for suspect in suspectedViolations {
-            if inspector.isExemptFromChecks(suspect.task, since: submissions[suspect.task]?.sentAt) { continue }
-            guard let earlier = suspect.earlier, let cause = duplicateCause(earlier, since: earlier.began) else {
+            if inspector.isExemptFromChecks(suspect.task, sentAt: submissions[suspect.task]?.sentAt) { continue }
+            guard let earlier = suspect.earlier, let cause = causeForRepeating(earlier, since: earlier.began) else {
                 return suspect.violation
             }
             if suspect.violation.invariant == .causelessDuplicate { duplicates[cause, default: 0] += 1 }
@@ -248,7 +259,7 @@ final class HandlerRunChecker: @unchecked Sendable {
     }
 
     /// Returns the cause that justifies repeating `run`, or nil if there is none.
-    private func duplicateCause(_ run: Observations.HandlerRun, since: Instant) -> DuplicateCause? {
+    private func causeForRepeating(_ run: Observations.HandlerRun, since: Instant) -> DuplicateCause? {
         if run.end == .interrupted { return .interrupted }
         if run.wasPaused { return .fault }
         // A fault on any node counts, because a worker may contact any node and any node may own its leases.
@@ -275,7 +286,7 @@ final class HandlerRunChecker: @unchecked Sendable {
             ? .unreliableNetwork : nil
     }
 
-    private func checkStartTime(_ run: Observations.HandlerRun, _ known: Submissions.KnownTask) -> Violation? {
+    private func checkStartTime(of run: Observations.HandlerRun, against known: Submissions.KnownTask) -> Violation? {
         guard known.changesRequested == 0, run.token.run == 1 else {
             guard let notBefore = known.notBefore, run.token.run == 1,
                 !plan.faults.contains(where: { $0.kind == .clockJump }),
@@ -304,18 +315,18 @@ final class HandlerRunChecker: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Checks that the node which has just started a run could have had a permit. Must be called from outside the
-    /// node's process, because the check reads the node's view.
-    func checkPermit(of index: Int) -> Violation? {
+    /// Checks that the node which has just started a handler run was in contact with a quorum recently enough to hold a
+    /// permit to start tasks. Must be called from outside the node's process, because the check reads the node's view.
+    func checkNodeHadPermit(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
-        guard let problem = connectivity.fencingReason(for: run.node) else { return nil }
+        guard let problem = connectivity.reasonToForbidStarts(onNode: run.node) else { return nil }
         return Violation(
             .startedWhileCutOff, "node \(run.node) started \(run.task) under \(run.token): \(problem)", at: world.now)
     }
 
     /// Checks that no primary of an earlier term may still start the task that has just started. Must be called from
     /// outside any node's process.
-    func checkFencingDelay(of index: Int) -> Violation? {
+    func checkEarlierPrimaryIsFenced(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
         guard plan.checksFence, !groundTruth.mayHaveFalseExitProof else { return nil }
         // Skip paused nodes, whose clocks may be behind. Their starts are checked when they resume.
@@ -339,14 +350,14 @@ final class HandlerRunChecker: @unchecked Sendable {
     ///
     /// A handler is called shortly after the node decides to start it, and may be delayed. A pause that arrives in
     /// between is not a violation.
-    func checkPause(of index: Int) -> Violation? {
+    func checkQueueIsNotPaused(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
         guard let view = world.nodes[run.node].inspect({ $0.view }) ?? nil,
             view.settings.queues.contains(where: \.isPaused)
         else { return nil }
         startsDuringAnyPause += 1
         let since = groundTruth.machines[run.node].installedAt
-        guard let spec = submissions[run.task]?.task.spec, view.settings.queue(spec.queue).isPaused,
+        guard let spec = submissions[run.task]?.task.spec, view.settings.queueSettings(named: spec.queue).isPaused,
             groundTruth.machines[run.node].installedView?.number == view.number, world.now - since > .milliseconds(50),
             !groundTruth.wasAffectedByFault(run.node, since: since)
         else { return nil }
@@ -359,7 +370,7 @@ final class HandlerRunChecker: @unchecked Sendable {
     /// Checks that the owner runs no more tasks of the started type than the type's limit allows. Leases granted before
     /// the owner's current view are excluded, because they may wait for a slot elsewhere and start later. Must be
     /// called from outside any node's process.
-    func checkTypeLimit(of index: Int) -> Violation? {
+    func checkTypeConcurrencyLimit(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
         for node in world.nodes where node.isUp && !node.isPaused {
             let machine = groundTruth.machines[node.index]
@@ -370,7 +381,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                     let limit = view.settings.typeSettings(named: record.spec.type).concurrency
                 else { return nil }
                 let installedAt = VirtualClock.trueTimestamp(
-                    machine.installedAt + groundTruth.clockError + .milliseconds(20))
+                    at: machine.installedAt + groundTruth.clockError + .milliseconds(20))
                 let tasks = core.servedLedgers.flatMap { served in
                     served.copy.state.leased.filter { id in
                         guard let other = served.copy.state[id], other.spec.type == record.spec.type else {
@@ -396,7 +407,8 @@ final class HandlerRunChecker: @unchecked Sendable {
 
     // MARK: Start reports and priorities
 
-    /// Checks, when a run has ended, that its owner learned of the start if there was enough time.
+    /// Checks that the task's owner has recorded the start of a handler run that has just ended. Applies only to runs
+    /// that lasted more than 3 s without faults.
     func checkOwnerKnowsStart(of run: Observations.HandlerRun) -> Violation? {
         guard run.worker == nil, world.now - run.began > .seconds(3), groundTruth.isFaultFree(since: run.began),
             let (record, owner, isServed) = inspector.findTaskRecord(of: run.task), isServed, let lease = record.lease,
@@ -408,17 +420,18 @@ final class HandlerRunChecker: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Randomly selects one start in eight for the priority check.
+    /// Returns true at random for one call in eight, to select the handler starts whose priority order is checked.
     func shouldCheckPriority() -> Bool { random.next() & 7 == 0 }
 
-    /// Returns whether an older task of the same priority may have moved this task forward, while fair scheduling
-    /// passed over the older task itself. The older task may have arrived after the snapshot of ready tasks was taken.
+    /// Returns whether the task may have started early because an older task has the same priority. The older task can
+    /// make that priority the most urgent one, after which fair scheduling may choose this task instead. The ledgers
+    /// are searched, because the older task may have arrived after the snapshot of ready tasks was taken.
     private func wasPromotedByOlderTask(
-        _ record: TaskRecord, before key: Instant, since: Instant, _ served: [ServedLedger]
+        _ record: TaskRecord, aheadOfSortKey key: Instant, since: Instant, in served: [ServedLedger]
     ) -> Bool {
         served.contains { served in
             served.copy.state.tasks.contains { other in
-                if wasReprioritized(other, from: record.spec.priority, key) { return true }
+                if wasReprioritized(other, from: record.spec.priority, maxSortKey: key) { return true }
                 guard other.id != record.id, other.spec.priority == record.spec.priority,
                     ReadyList.sortKey(other) <= key
                 else { return false }
@@ -431,9 +444,10 @@ final class HandlerRunChecker: @unchecked Sendable {
         }
     }
 
-    /// Returns whether a client has moved the task out of `priority`. The task's stale entry, with its age, stays in
-    /// the old priority's queue until it is dequeued.
-    private func wasReprioritized(_ task: TaskRecord, from priority: Priority, _ key: Instant) -> Bool {
+    /// Returns whether a client has changed the task's priority from `priority`, and the task's sort key at the old
+    /// priority was at most `key`. Such a task still affects the order, because its stale entry stays in the old
+    /// priority's queue until it is dequeued.
+    private func wasReprioritized(_ task: TaskRecord, from priority: Priority, maxSortKey key: Instant) -> Bool {
         guard task.changes > 0, task.enqueuedAt - Limits.agingWeight * Int(priority.rawValue - 1) <= key else {
             return false
         }
@@ -442,7 +456,7 @@ final class HandlerRunChecker: @unchecked Sendable {
         }
     }
 
-    func checkPriority(of index: Int) -> Violation? {
+    func checkPriorityOrder(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
         let node = world.nodes[run.node]
         guard run.end == nil, let list = inspector.readyLists[run.node], list.pending.contains(run.task),
@@ -453,7 +467,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         else { return nil }
         return node.inspect { [self] core in
             let served = core.servedLedgers
-            // The start may have waited for its commit, and the settings may have differed before this view.
+            // Skip the check if the view changed after the snapshot, because the start may have been decided under the
+            // previous view's settings.
             let machine = groundTruth.machines[run.node]
             guard let view = core.view, machine.installedView?.number == view.number, machine.installedAt < list.at
             else {
@@ -470,16 +485,17 @@ final class HandlerRunChecker: @unchecked Sendable {
                 guard
                     item.priority != record.spec.priority
                         ? item.key < level : item.hasSameQueueAndFairnessKey(as: record),
-                    case let rules = view.settings.queue(item.queue), !rules.isPaused, rules.rate == nil,
+                    case let rules = view.settings.queueSettings(named: item.queue), !rules.isPaused, rules.rate == nil,
                     rules.concurrency == nil
                 else { continue }
                 guard let other = served.lazy.compactMap({ $0.copy.state[item.id] }).first, other.status == .pending,
                     other.attempts == item.attempts,
-                    // A concurrency limit or circuit breaker of its type may hold the other task back.
+                    // Skip a task whose type has settings, because a concurrency limit or circuit breaker may hold it
+                    // back.
                     view.settings.typeSettings(named: other.spec.type) == TypeSettings(name: other.spec.type)
                 else { continue }
                 if item.priority != record.spec.priority,
-                    wasPromotedByOlderTask(record, before: item.key, since: list.at, served)
+                    wasPromotedByOlderTask(record, aheadOfSortKey: item.key, since: list.at, in: served)
                 {
                     continue
                 }

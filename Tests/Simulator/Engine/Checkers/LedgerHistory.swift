@@ -37,22 +37,23 @@ struct LedgerHistory {
         var dependencies = TaskDependencies.none
         var isFailing = false
         var isScenarioTask = false
-        /// The ref of this step if another step added it. A retry of the workflow may remove such a step.
+        /// The step's name within its workflow if another step added it, and otherwise nil. A retry of the workflow may
+        /// remove an added step, which frees the name.
         var removableRef: String?
         var isWorkflow = false
         /// Whether a client or the owner may fail the task although no attempt holds a lease.
         var canFailWithoutLease = false
-        /// The tasks that the last attempt suspended itself to wait for, and whose outcomes are not yet recorded.
+        /// The tasks that this suspended task is waiting for, and whose outcomes are not yet recorded.
         var awaited: Set<TaskID> = []
         /// The number of completed runs that were followed by another run.
         var undoneRuns = 0
         /// The latest run for which a callback was created, or 0 if there is none.
         var calledBackRun: UInt32 = 0
-        /// The workflow that the task belongs to.
+        /// The workflow that the task belongs to, or nil if there is none.
         var workflow: TaskID?
         /// The dependencies whose outcomes are not yet recorded.
         var openParents: [TaskID] = []
-        /// The recorded outcome of each dependency. Never iterated.
+        /// The recorded outcome of each dependency. Never iterated, because dictionary order is not deterministic.
         var parentEnds: [TaskID: ParentOutcome.End] = [:]
 
         mutating func recordSpec(_ spec: TaskSpec) {
@@ -79,17 +80,19 @@ struct LedgerHistory {
     }
 
     let id: LedgerID
-    /// The entries of scenario tasks, which `ScenarioChecker` checks.
+    /// The committed entries for the tasks of `ScenarioClients`, which `ScenarioChecker` checks at the end of the run.
     private(set) var scenarioEntries: [ScenarioEntry] = []
-    /// The position of the first entry that Apus 1.1 cannot read.
+    /// The position of the first entry that Apus 1.1 cannot read, or nil if there is no such entry.
     private(set) var firstExtendedEntry: LogPosition?
     /// The committed entries in order, starting at `firstSequence`.
     private var entries: [Entry] = []
     private var firstSequence: UInt64 = 1
-    /// The index of the node that committed entries in each term. Never iterated.
+    /// The index of the node that committed entries in each term. Never iterated, because dictionary order is not
+    /// deterministic.
     private var committers: [Term: Int] = [:]
     private(set) var tasks: [TaskID: History] = [:]
-    /// The refs and unfinished tasks of a workflow. The sets are read only for membership and for their minimum.
+    /// The step names and the unfinished tasks of a workflow. The sets are never iterated, because set order is not
+    /// deterministic.
     private struct WorkflowMembers {
         var refs: Set<String> = []
         var open: Set<TaskID> = []
@@ -98,11 +101,12 @@ struct LedgerHistory {
     private var workflowMembers: [TaskID: WorkflowMembers] = [:]
     /// Tasks that already existed when the history was reset. Which of their entries were committed is unknown.
     private var preexisting: Set<TaskID> = []
-    /// Tasks adopted from a ledger that no longer exists. Any earlier lease was granted in that ledger.
+    /// The tasks that this ledger took over from a ledger that no longer exists. Their earlier leases are not in this
+    /// history.
     private var adopted: Set<TaskID> = []
     private(set) var entryCount = 0
-    /// Whether the history has every committed entry. A primary that starts from a snapshot may no longer have its
-    /// latest entries.
+    /// Whether the history has every committed entry. False after a reset, which happens for example when a primary
+    /// starts from a snapshot and no longer has entries that the history has not seen.
     private(set) var isComplete = true
 
     init(id: LedgerID) { self.id = id }
@@ -126,7 +130,7 @@ struct LedgerHistory {
 
     /// Appends and checks the entries that a primary has committed since the last inspection.
     /// - Returns: The violated invariant and a description, or nil if the entries are valid.
-    mutating func appendCommittedEntries(_ served: ServedLedger, at node: Int) -> (Invariant, String)? {
+    mutating func appendCommittedEntries(of served: ServedLedger, onNode node: Int) -> (Invariant, String)? {
         let copy = served.copy
         newest = copy.last
         if firstSequence == .max {
@@ -142,12 +146,14 @@ struct LedgerHistory {
             return nil
         }
         let known = firstSequence + UInt64(entries.count) - 1
-        if let conflict = findConflict(copy, upTo: min(known, served.committed), at: node) { return conflict }
+        if let conflict = findConflictingEntry(in: copy, upToSequence: min(known, served.committed), onNode: node) {
+            return conflict
+        }
         guard served.committed > known else { return nil }
-        guard let new = copy.entries(after: known) else {
+        guard let new = copy.entries(afterSequence: known) else {
             // The entries were trimmed before they were seen, so restart from the replica's current state.
             reset()
-            return appendCommittedEntries(served, at: node)
+            return appendCommittedEntries(of: served, onNode: node)
         }
         for entry in new.prefix(Int(served.committed - known)) {
             let term = entry.position.term
@@ -164,14 +170,16 @@ struct LedgerHistory {
             }
             entries.append(Entry(place: entry.position, digest: entry.event.replicaIndependentHash))
             entryCount += 1
-            if let problem = apply(entry) { return (problem.0, "\(id) \(entry.position): \(problem.1)") }
+            if let problem = replayAndVerify(entry) { return (problem.0, "\(id) \(entry.position): \(problem.1)") }
         }
         return nil
     }
 
-    /// Compares up to eight of the latest entries that both the history and the replica have, and returns the first
-    /// conflict.
-    private func findConflict(_ copy: LedgerCopy, upTo end: UInt64, at node: Int) -> (Invariant, String)? {
+    /// Compares up to eight of the latest entries that both the history and the replica have. Returns the first
+    /// mismatch, or nil if the entries match.
+    private func findConflictingEntry(in copy: LedgerCopy, upToSequence end: UInt64, onNode node: Int) -> (
+        Invariant, String
+    )? {
         guard end >= firstSequence, let held = copy.recentEntries.first?.position.sequence, held <= end else {
             return nil
         }
@@ -190,18 +198,18 @@ struct LedgerHistory {
 
     // MARK: Replaying events
 
-    private mutating func apply(_ entry: LedgerEntry) -> (Invariant, String)? {
+    private mutating func replayAndVerify(_ entry: LedgerEntry) -> (Invariant, String)? {
         if case .acceptedTogether(let acceptances) = entry.event {
             for acceptance in acceptances {
-                if let problem = apply(LedgerEntry(position: entry.position, event: .accepted(acceptance))) {
+                if let problem = replayAndVerify(LedgerEntry(position: entry.position, event: .accepted(acceptance))) {
                     return problem
                 }
             }
             return nil
         }
         if case .callbackCreated(let id, let delivery) = entry.event {
-            if let problem = recordCallback(id) { return problem }
-            return apply(LedgerEntry(position: entry.position, event: .accepted(delivery)))
+            if let problem = recordCallback(for: id) { return problem }
+            return replayAndVerify(LedgerEntry(position: entry.position, event: .accepted(delivery)))
         }
         if case .keysBound(let bindings) = entry.event {
             for binding in bindings
@@ -219,7 +227,7 @@ struct LedgerHistory {
                 scenarioEntries.append(ScenarioEntry(event: entry.event, end: history.end?.kind))
             }
         }
-        if firstExtendedEntry == nil, Self.needsExtendedFormat(entry.event, history) {
+        if firstExtendedEntry == nil, Self.needsExtendedFormat(entry.event, taskHistory: history) {
             firstExtendedEntry = entry.position
         }
         switch entry.event {
@@ -228,7 +236,9 @@ struct LedgerHistory {
             history.recordSpec(acceptance.spec)
             history.dependencies = acceptance.spec.dependencies
             history.openParents = acceptance.spec.dependencies.parents
-            if let part = acceptance.spec.workflow, part.workflow != id { return addToWorkflow(part, &history, id) }
+            if let part = acceptance.spec.workflow, part.workflow != id {
+                return addTaskToWorkflow(part: part, history: &history, id: id)
+            }
         case .leased(_, let lease):
             // An outcome that existed when the history was reset may never have been committed.
             if history.end?.kind == "earlier" { history.end = nil }
@@ -257,7 +267,7 @@ struct LedgerHistory {
         case .started, .duplicateDiscarded, .resultMoved, .callbackCreated, .keysBound:
             break
         case .checkpointSaved(_, let token, _):
-            guard history.lease == token || isLeaseUnknown(id, history) else {
+            guard history.lease == token || isLeaseUnknown(for: id, history: history) else {
                 return (
                     .staleFailure,
                     "\(id) saved a checkpoint under \(token), but the current lease is \(Self.describe(history.lease))"
@@ -267,20 +277,20 @@ struct LedgerHistory {
             guard token.run == history.run || preexisting.contains(id) else {
                 return (.staleFailure, "\(id) was completed under \(token) in run \(history.run)")
             }
-            return recordTaskOutcome(&history, id, token, "completed")
+            return recordTaskOutcome(in: &history, of: id, token: token, statusName: "completed")
         case .failed(_, let token, _, _, _):
             guard
                 history.lease == token || history.end != nil || history.canFailWithoutLease && history.lease == nil
-                    || isLeaseUnknown(id, history)
+                    || isLeaseUnknown(for: id, history: history)
             else {
                 return (
                     .staleFailure,
                     "\(id) failed under \(token), but the current lease is \(Self.describe(history.lease))"
                 )
             }
-            return recordTaskOutcome(&history, id, token, "failed")
+            return recordTaskOutcome(in: &history, of: id, token: token, statusName: "failed")
         case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _), .suspended(_, let token, _, _, _):
-            guard history.lease == token && history.end == nil || isLeaseUnknown(id, history) else {
+            guard history.lease == token && history.end == nil || isLeaseUnknown(for: id, history: history) else {
                 return (
                     .staleFailure,
                     "\(id): \(entry.event) refers to \(token), but the current lease is \(Self.describe(history.lease))"
@@ -292,8 +302,8 @@ struct LedgerHistory {
             }
         case .released: history.awaited = []
         case .amended(_, let change): for parent in change.staleParents { history.parentEnds[parent] = nil }
-        case .cancelled: return recordTaskOutcome(&history, id, history.lease, "cancelled")
-        case .expired: return recordTaskOutcome(&history, id, history.lease, "expired")
+        case .cancelled: return recordTaskOutcome(in: &history, of: id, token: history.lease, statusName: "cancelled")
+        case .expired: return recordTaskOutcome(in: &history, of: id, token: history.lease, statusName: "expired")
         case .evicted:
             history.isEvicted = true
             if let workflow = history.workflow, let ref = history.removableRef {
@@ -332,16 +342,16 @@ struct LedgerHistory {
             if let open = workflowMembers[id]?.open.min(), !preexisting.contains(id) {
                 return (.falseWorkflow, "\(id) is \(status.name), but its task \(open) has not finished")
             }
-            return recordTaskOutcome(&history, id, nil, status.name)
+            return recordTaskOutcome(in: &history, of: id, token: nil, statusName: status.name)
         case .dependencyEnded(_, let parent, let outcome, _):
-            return recordParentOutcome(&history, id, parent, outcome.end)
+            return recordParentOutcome(in: &history, of: id, parent: parent, outcome: outcome.end)
         }
         return nil
     }
 
     /// Records that a callback was created for the task's current run, and checks that the run has ended and has no
     /// other callback.
-    private mutating func recordCallback(_ id: TaskID) -> (Invariant, String)? {
+    private mutating func recordCallback(for id: TaskID) -> (Invariant, String)? {
         guard let history = tasks[id], !preexisting.contains(id) else { return nil }
         guard history.end != nil else { return (.falseCallback, "\(id) has a callback, but has not finished") }
         guard history.calledBackRun < history.run else {
@@ -353,7 +363,7 @@ struct LedgerHistory {
 
     /// Records the outcome of a dependency, which may in turn fail or cancel the dependent task.
     private mutating func recordParentOutcome(
-        _ history: inout History, _ id: TaskID, _ parent: TaskID, _ end: ParentOutcome.End
+        in history: inout History, of id: TaskID, parent: TaskID, outcome end: ParentOutcome.End
     ) -> (Invariant, String)? {
         guard !preexisting.contains(id), history.awaited.remove(parent) == nil else { return nil }
         guard history.dependencies.parents.contains(parent) else {
@@ -371,11 +381,12 @@ struct LedgerHistory {
             completed + history.openParents.count < needed
         else { return nil }
         return self.recordTaskOutcome(
-            &history, id, nil, history.dependencies.onFailure == .fail ? "failed" : "cancelled")
+            in: &history, of: id, token: nil,
+            statusName: history.dependencies.onFailure == .fail ? "failed" : "cancelled")
     }
 
     private mutating func recordTaskOutcome(
-        _ history: inout History, _ id: TaskID, _ token: FencingToken?, _ kind: String
+        in history: inout History, of id: TaskID, token: FencingToken?, statusName kind: String
     ) -> (Invariant, String)? {
         // An outcome that existed when the history was reset may never have been committed.
         if let before = history.end, before.kind != "earlier" {
@@ -387,8 +398,9 @@ struct LedgerHistory {
         return nil
     }
 
-    /// Adds an accepted task to its workflow, and checks that the workflow is unfinished and that the ref is unique.
-    private mutating func addToWorkflow(_ part: WorkflowPart, _ history: inout History, _ id: TaskID) -> (
+    /// Adds an accepted task to its workflow. Returns a violation if the workflow has finished, does not exist, or
+    /// already has a step with the same name.
+    private mutating func addTaskToWorkflow(part: WorkflowPart, history: inout History, id: TaskID) -> (
         Invariant, String
     )? {
         let root = part.workflow
@@ -404,7 +416,7 @@ struct LedgerHistory {
         return nil
     }
 
-    private static func needsExtendedFormat(_ event: LedgerEvent, _ history: History) -> Bool {
+    private static func needsExtendedFormat(_ event: LedgerEvent, taskHistory history: History) -> Bool {
         switch event {
         case .amended, .suspended, .released, .restored: true
         case .accepted(let acceptance): acceptance.spec.needsNewFeatureLevel
@@ -417,7 +429,7 @@ struct LedgerHistory {
 
     /// Returns whether the task's current lease is unknown, because the lease predates a reset of the history or was
     /// granted in another ledger.
-    private func isLeaseUnknown(_ id: TaskID, _ history: History) -> Bool {
+    private func isLeaseUnknown(for id: TaskID, history: History) -> Bool {
         (preexisting.contains(id) || adopted.contains(id)) && history.leases.isEmpty
     }
 

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Checks a listing of all tasks of a customer.
+/// Checks the response to a request to list all tasks of a customer.
 ///
 /// Unless the response reports missing nodes, the listing must contain every unfinished task that was acknowledged
 /// before the request. No task may appear twice. Both rules also hold during a failover.
@@ -13,7 +13,7 @@ struct ListChecker {
     let groundTruth: GroundTruth
     let submissions: Submissions
 
-    func violation(after page: TaskPage, by node: Int, isExempt: (TaskID) -> Bool) -> Violation? {
+    func violation(in page: TaskPage, fromNode node: Int, isExempt: (TaskID) -> Bool) -> Violation? {
         let listed = Set(page.tasks.map(\.id))
         if listed.count < page.tasks.count {
             return Violation(.falseList, "node \(node) listed a task twice", at: world.now)

@@ -35,7 +35,7 @@ struct LiveStatsChecker {
         for (name, node) in stats.nodes.sorted(by: { $0.key < $1.key }) {
             checkCount += 1
             if let problem = nodeStatsProblem(of: node, requestedAt: requestedAt)
-                ?? historyProblem(of: history.nodes[name] ?? [], node)
+                ?? historyProblem(of: history.nodes[name] ?? [], comparedWith: node)
             {
                 return "\(name) \(problem)"
             }
@@ -79,7 +79,7 @@ struct LiveStatsChecker {
         return nil
     }
 
-    private func historyProblem(of history: [NodeStatsSample], _ node: NodeLiveStats) -> String? {
+    private func historyProblem(of history: [NodeStatsSample], comparedWith node: NodeLiveStats) -> String? {
         for (earlier, later) in zip(history, history.dropFirst()) where earlier.second >= later.second {
             return "reports second \(later.second) after \(earlier.second)"
         }

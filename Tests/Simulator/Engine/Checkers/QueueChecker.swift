@@ -6,19 +6,22 @@ import ApusViews
 /// Checks the cluster-wide guarantees of queue settings. Pauses are checked against the responses to clients. Rate and
 /// concurrency limits are checked only while all nodes have the same settings.
 ///
+/// One node, the queue's home, enforces a limit by lending credits, each of which allows another node to start a task.
+///
 /// - **Pause.** After a pause is confirmed, no node leases a task of the queue until a client requests a resume. Tasks
 ///   leased before the pause may still start.
-/// - **Rate.** In any `window`, no more tasks start than the rate allows for that window plus the lifetime of a credit,
-///   plus one burst. Each view in the window allows another burst, because a new home may lend the same credits as the
-///   old home.
+/// - **Rate.** The number of starts in any `window` is at most one burst plus what the rate allows for the window and
+///   the lifetime of a credit. Each view change in the window allows another burst, because a new home may lend the
+///   same credits as the old home.
 /// - **Concurrency.** Among attempts leased since the limit took effect, no more than the limit run at once. Earlier
-///   leases are excluded, because they may wait a long time for a slot. Attempts on nodes that had a fault or were
-///   removed are excluded because they are unreachable, and so are handlers that ignore cancellation.
+///   leases are excluded, because they may wait a long time for a slot. Attempts on faulty or removed nodes and
+///   handlers that ignore cancellation are excluded, because the cluster cannot stop them.
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class QueueChecker: @unchecked Sendable {
     private static let window = Duration.seconds(5)
-    /// The time after which credits lent before a change of settings have been used or have expired.
+    /// How long a changed limit needs to take full effect. By then, all credits (permissions to start a task) that were
+    /// granted under the old settings have been used or have expired.
     fileprivate static let settlingTime = Limits.creditLifetime + .milliseconds(200)
 
     private struct Leased: Hashable {
@@ -29,15 +32,15 @@ final class QueueChecker: @unchecked Sendable {
     private struct ActiveLimits {
         var rate: UInt32?
         var concurrency: UInt32?
-        /// The view that these limits were seen in. Each view starts a new period, because a view that was never
-        /// inspected may have had other settings.
+        /// The number of the view in which these limits were seen. The rate check restarts with each view, because a
+        /// view in between that was never inspected may have had other settings.
         var view: UInt64
         var since: Instant
-        /// The time since which the concurrency limit has applied. This period spans views, because a new home must
-        /// still count the running tasks.
+        /// The time since which the concurrency limit has applied. A view change does not reset this time, because the
+        /// limit must hold even when another node takes over its enforcement.
         var limitedSince: Instant
-        /// The settings changes that the view has applied. If these are unchanged, views that were never inspected had
-        /// the same settings.
+        /// The settings changes that the view has applied. If two inspected views have the same list, all views between
+        /// them had the same settings.
         var changes: [AppliedChange]
         /// The leases that existed when the limit had taken full effect. Nil until then.
         var olderLeases: Set<Leased>?
@@ -52,13 +55,14 @@ final class QueueChecker: @unchecked Sendable {
     private let submissions: Submissions
     /// The limits that all running nodes agree on, by queue. Iterated only in sorted order.
     private var activeLimits: [String: ActiveLimits] = [:]
-    /// The latest limits that all nodes agreed on, even if the nodes no longer agree. Never iterated.
+    /// The latest limits that all nodes agreed on, by queue, even if the nodes no longer agree. Never iterated, because
+    /// dictionary order is not deterministic.
     private var lastLimits: [String: ActiveLimits] = [:]
     private var starts: [String: [Instant]] = [:]
     private var views: [Instant] = []
     private var viewNumber: UInt64 = 0
-    /// For each paused queue, the time of the confirmation and the leases that existed then. `leases` is nil if some
-    /// leases could not be seen. Never iterated.
+    /// For each paused queue, the time at which the pause was confirmed and the leases that existed then. `leases` is
+    /// nil if a ledger had no primary at that time. Never iterated, because dictionary order is not deterministic.
     private var leasedBefore: [String: (since: Instant, leases: Set<Leased>?)] = [:]
     private(set) var limitedStarts = 0
     /// The number of starts that were checked while their queue was paused.
@@ -88,7 +92,7 @@ final class QueueChecker: @unchecked Sendable {
         let changes = (settings.first ?? nil)?.applied ?? []
         for number in 0..<plan.options["queues"] {
             let queue = PlannedTask.queueName(number)
-            let all = settings.map { $0?.queue(queue) }
+            let all = settings.map { $0?.queueSettings(named: queue) }
             guard let agreed, let first = all.first ?? nil, first.rate != nil || first.concurrency != nil,
                 all.allSatisfy({ $0?.rate == first.rate && $0?.concurrency == first.concurrency })
             else {
@@ -96,7 +100,7 @@ final class QueueChecker: @unchecked Sendable {
                 continue
             }
             if activeLimits[queue]?.view == agreed {
-                recordOlderLeases(queue)
+                recordLeasesPredatingLimit(ofQueue: queue)
                 continue
             }
             let before = lastLimits[queue].flatMap { lastLimits -> ActiveLimits? in
@@ -108,22 +112,22 @@ final class QueueChecker: @unchecked Sendable {
                 limitedSince: before?.limitedSince ?? world.now, changes: changes, olderLeases: before?.olderLeases)
             activeLimits[queue] = limits
             lastLimits[queue] = limits
-            recordOlderLeases(queue)
+            recordLeasesPredatingLimit(ofQueue: queue)
         }
     }
 
-    private func recordOlderLeases(_ queue: String) {
+    private func recordLeasesPredatingLimit(ofQueue queue: String) {
         guard let limits = activeLimits[queue], limits.olderLeases == nil, limits.concurrency != nil,
             world.now >= limits.settled
         else { return }
-        guard let olderLeases = leases(of: queue) else { return }
+        guard let olderLeases = currentLeases(inQueue: queue) else { return }
         activeLimits[queue]?.olderLeases = olderLeases
         lastLimits[queue]?.olderLeases = olderLeases
     }
 
-    /// Returns the queue's current leases in all served ledgers. Returns nil if a ledger has no primary, because that
-    /// ledger may return with unseen leases.
-    private func leases(of queue: String) -> Set<Leased>? {
+    /// Returns the queue's current leases in all ledgers. Returns nil if some ledger has no primary, because the leases
+    /// of that ledger cannot be inspected.
+    private func currentLeases(inQueue queue: String) -> Set<Leased>? {
         var leases: Set<Leased> = []
         var served: Set<LedgerID> = []
         for node in world.nodes {
@@ -142,36 +146,37 @@ final class QueueChecker: @unchecked Sendable {
     }
 
     /// Records the existing leases of a queue whose pause has just been confirmed.
-    func handlePauseConfirmed(_ queue: String) {
-        guard let since = submissions.pauses.pausedSince(queue) else { return }
+    func recordConfirmedPause(ofQueue queue: String) {
+        guard let since = submissions.pauses.confirmedPauseTime(ofQueue: queue) else { return }
         confirmedPauses += 1
-        leasedBefore[queue] = (since, leases(of: queue))
+        leasedBefore[queue] = (since, currentLeases(inQueue: queue))
     }
 
     /// Checks a run against its queue's pause and limits just after the run has started. Must be called from outside
     /// any node's process.
-    func checkStart(of index: Int) -> Violation? {
+    func checkPauseAndLimits(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
         guard let queue = submissions[run.task]?.task.spec.queue else { return nil }
-        if let violation = checkPause(queue, run) { return violation }
+        if let violation = checkQueueIsNotPaused(queue, for: run) { return violation }
         guard activeLimits[queue] != nil else { return nil }
         refreshLimits()
         guard let limits = activeLimits[queue] else { return nil }
         limitedStarts += 1
-        return checkRate(queue, limits, from: limits.since + Self.settlingTime)
-            ?? checkConcurrency(queue, limits)
+        return checkRateLimit(ofQueue: queue, limits: limits, effectiveSince: limits.since + Self.settlingTime)
+            ?? checkConcurrencyLimit(ofQueue: queue, limits: limits)
     }
 
-    /// Checks a worker's run against its queue's pause only. A worker may receive its lease arbitrarily late, so the
-    /// start time cannot be checked against a rate.
-    func checkWorkerStart(of index: Int) -> Violation? {
+    /// Checks that a task which an external worker has started is not from a paused queue. Rate limits are not checked,
+    /// because a worker may receive its lease arbitrarily late.
+    func checkQueueIsNotPaused(forWorkerRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
-        return submissions[run.task].flatMap { checkPause($0.task.spec.queue, run) }
+        return submissions[run.task].flatMap { checkQueueIsNotPaused($0.task.spec.queue, for: run) }
     }
 
-    private func checkPause(_ queue: String, _ run: Observations.HandlerRun) -> Violation? {
-        // If all replicas of a ledger were lost, the settings may have been lost too.
-        guard let since = submissions.pauses.pausedSince(queue), let before = leasedBefore[queue],
+    private func checkQueueIsNotPaused(_ queue: String, for run: Observations.HandlerRun) -> Violation? {
+        // Skip the check if all replicas of a ledger were lost, because the queue's settings may have been lost with
+        // them.
+        guard let since = submissions.pauses.confirmedPauseTime(ofQueue: queue), let before = leasedBefore[queue],
             before.since == since,
             let leases = before.leases, groundTruth.exemptUntil == nil
         else { return nil }
@@ -183,17 +188,18 @@ final class QueueChecker: @unchecked Sendable {
                 + "\((world.now - since).milliseconds) ms ago", at: world.now)
     }
 
-    private func checkRate(_ queue: String, _ limits: ActiveLimits, from: Instant) -> Violation? {
+    private func checkRateLimit(ofQueue queue: String, limits: ActiveLimits, effectiveSince: Instant) -> Violation? {
         guard let rate = limits.rate else { return nil }
         let now = world.now
-        let begin = max(from, now - Self.window)
+        let begin = max(effectiveSince, now - Self.window)
         var recent = (starts[queue] ?? []).filter { $0 >= now - Self.window }
         recent.append(now)
         starts[queue] = recent
         guard begin < now else { return nil }
         let count = recent.count { $0 >= begin }
         let bursts = 1 + views.count { $0 >= begin - Self.settlingTime }
-        // Clocks differ by at most 2%, and credits lent earlier are used within their lifetime.
+        // Allow 3% extra for clock drift, and extend the window by the lifetime of a credit, because a task may start
+        // that long after the rate limiter allowed it.
         let seconds = Double((now - begin + Limits.creditLifetime).nanoseconds) / 1e9 * 1.03
         let allowed = Double(rate) / 1000 * seconds + Double(bursts) * (Double(Limits.burstSize(forRate: rate)) + 1)
         guard Double(count) > allowed else { return nil }
@@ -203,7 +209,7 @@ final class QueueChecker: @unchecked Sendable {
                 + "\(Double(rate) / 1000) and \(bursts) bursts", at: now)
     }
 
-    private func checkConcurrency(_ queue: String, _ limits: ActiveLimits) -> Violation? {
+    private func checkConcurrencyLimit(ofQueue queue: String, limits: ActiveLimits) -> Violation? {
         // Under packet loss, a correct cluster may run a task twice.
         guard let limit = limits.concurrency, let olderLeases = limits.olderLeases, plan.options["loss"] == 0 else {
             return nil
@@ -218,7 +224,8 @@ final class QueueChecker: @unchecked Sendable {
                 && !groundTruth.removedMembers.contains(identity)
         }
         guard running.count > Int(limit) else { return nil }
-        // A home cannot count attempts whose ledger has no primary, or whose lease was revoked.
+        // Exclude attempts whose ledger has no primary or whose lease was revoked, because the node that enforces the
+        // limit cannot count them.
         let tasks = Set(
             running.filter { [self] run in
                 guard let (record, _, isServed) = inspector.findTaskRecord(of: run.task), isServed else { return false }

@@ -22,7 +22,7 @@ final class ResponseChecker: @unchecked Sendable {
     private(set) var receiptCount = 0
     private(set) var outcomeCount = 0
     private(set) var diagnosisCount = 0
-    /// The number of earlier task states that were checked. The next counter covers those from periods without faults.
+    /// The number of responses that were checked for queries about a task's state at an earlier time.
     private(set) var earlierStateCount = 0
     private(set) var faultFreeEarlierStateCount = 0
 
@@ -35,40 +35,47 @@ final class ResponseChecker: @unchecked Sendable {
 
     func checkResponse(_ response: Clients.Response) -> Violation? {
         switch response {
-        case .accepted(let tasks, _): checkReceipt(tasks)
-        case .repeated(let first, let second, let node): checkRepeatedKey(first, second, "by the same request", node)
+        case .accepted(let tasks, _): checkReceiptHolders(of: tasks)
+        case .repeated(let first, let second, let node):
+            checkReusedIdempotencyKey(
+                firstTask: first, secondTask: second, reuseDescription: "by the same request", node: node)
         case .wrongTaskForKey(let id, let node):
             Violation(
                 .falseKey, "node \(node) responded with \(id), which has a different idempotency key", at: world.now)
-        case .full(let count, let node): checkCapacityRejection(for: count, at: node)
-        case .keysFull(let home): checkKeyCapacityRejection(of: home)
-        case .overwritten(let bound, let id, let node): checkRepeatedKey(bound, id, "by another request", node)
+        case .full(let count, let node): checkCapacityRejection(taskCount: count, onNode: node)
+        case .keysFull(let home): checkKeyCapacityRejection(byNode: home)
+        case .overwritten(let bound, let id, let node):
+            checkReusedIdempotencyKey(
+                firstTask: bound, secondTask: id, reuseDescription: "by another request", node: node)
         case .task(let id, .found(let snapshot), let node, let requestedAt):
-            checkSnapshot(id, snapshot, from: node, requestedAt)
-        case .task(let id, .archived(let document), let node, _): checkArchivedDocument(id, document, from: node)
-        case .task(let id, .unknown, let node, let requestedAt): checkNotFound(id, "unknown", by: node, requestedAt)
-        case .task(let id, .expired, let node, let requestedAt): checkNotFound(id, "expired", by: node, requestedAt)
+            checkSnapshot(of: id, snapshot: snapshot, fromNode: node, requestedAt: requestedAt)
+        case .task(let id, .archived(let document), let node, _):
+            checkArchivedOutcome(of: id, document: document, fromNode: node)
+        case .task(let id, .unknown, let node, let requestedAt):
+            checkNotFoundResponse(for: id, reportedAs: "unknown", fromNode: node, requestedAt: requestedAt)
+        case .task(let id, .expired, let node, let requestedAt):
+            checkNotFoundResponse(for: id, reportedAs: "expired", fromNode: node, requestedAt: requestedAt)
         case .task(_, .unavailable, _, _): nil
         case .cancel(let id, .success(.cancelled(let snapshot)), let node, let requestedAt),
             .cancel(let id, .success(.finished(let snapshot)), let node, let requestedAt):
-            checkSnapshot(id, snapshot, from: node, requestedAt)
+            checkSnapshot(of: id, snapshot: snapshot, fromNode: node, requestedAt: requestedAt)
         case .cancel(let id, .failure(.unknown), let node, let requestedAt):
-            checkNotFound(id, "unknown", by: node, requestedAt)
+            checkNotFoundResponse(for: id, reportedAs: "unknown", fromNode: node, requestedAt: requestedAt)
         case .cancel: nil
         case .change(let change, let id, let outcome, let node, let requestedAt):
-            checkChange(change, id, outcome, from: node, requestedAt)
+            checkChangeResponse(change, to: id, outcome: outcome, fromNode: node, requestedAt: requestedAt)
         case .diagnosis(let id, .success(let diagnosis), let node, let requestedAt):
-            checkDiagnosis(diagnosis, id, from: node, requestedAt)
+            checkDiagnosis(diagnosis, of: id, fromNode: node, requestedAt: requestedAt)
         case .diagnosis(let id, .failure(.unknown), let node, let requestedAt):
-            checkNotFound(id, "unknown", by: node, requestedAt)
+            checkNotFoundResponse(for: id, reportedAs: "unknown", fromNode: node, requestedAt: requestedAt)
         case .diagnosis(let id, .failure(.expired), let node, let requestedAt):
-            checkNotFound(id, "expired", by: node, requestedAt)
+            checkNotFoundResponse(for: id, reportedAs: "expired", fromNode: node, requestedAt: requestedAt)
         case .diagnosis: nil
         case .workflow(let id, let lookup, let node, let requestedAt):
-            checkWorkflowLookup(lookup, id, by: node, requestedAt)
+            checkWorkflowLookup(lookup, of: id, fromNode: node, requestedAt: requestedAt)
         case .added(let addition): checkAddedStepsAreReplicated(addition)
         case .bulkChange(let bulkChange, let outcome, _, let requestedAt):
-            recordBulkPurge(bulkChange, outcome, requestedAt)
+            recordBulkPurge(bulkChange, outcome: outcome, requestedAt: requestedAt)
         case .bulkCancel(let customer, let outcome, _, let requestedAt):
             CancelAllChecker(
                 customer: customer, requestedAt: requestedAt, world: world, groundTruth: groundTruth,
@@ -76,18 +83,19 @@ final class ResponseChecker: @unchecked Sendable {
             )
             .violation(after: outcome, isExempt: isExemptFromChecks)
         case .backup(let checker): checker.firstViolation()
-        case .revoked(let digest): checkTokenRevocation(of: digest)
+        case .revoked(let digest): checkRevokedTokenIsRejected(digest: digest)
         case .list(let customer, let page, let node, let requestedAt):
             ListChecker(
                 customer: customer, requestedAt: requestedAt, world: world, groundTruth: groundTruth,
                 submissions: submissions
             )
-            .violation(after: page, by: node, isExempt: isExemptFromChecks)
+            .violation(in: page, fromNode: node, isExempt: isExemptFromChecks)
         case .earlierState(let id, _, .failure(.unknown), let node, let requestedAt):
-            checkNotFound(id, "unknown", by: node, requestedAt)
+            checkNotFoundResponse(for: id, reportedAs: "unknown", fromNode: node, requestedAt: requestedAt)
         case .earlierState(let id, _, .failure(.expired), let node, let requestedAt):
-            checkNotFound(id, "expired", by: node, requestedAt)
-        case .earlierState(let id, let at, let lookup, let node, _): checkEarlierState(of: id, at: at, lookup, by: node)
+            checkNotFoundResponse(for: id, reportedAs: "expired", fromNode: node, requestedAt: requestedAt)
+        case .earlierState(let id, let at, let lookup, let node, _):
+            checkEarlierState(of: id, at: at, lookup: lookup, fromNode: node)
         case .liveStats(let stats, let past, let requestedAt):
             liveStatsChecker.clusterStatsProblem(of: stats, history: past, requestedAt: requestedAt, at: world.now).map
             {
@@ -97,14 +105,15 @@ final class ResponseChecker: @unchecked Sendable {
             CountChecker.countMismatch(in: report).map { Violation(.falseLiveStats, $0, at: world.now) }
         case .message(let topic, let publication, let node, let sent):
             submissions.topics.checkPublication(
-                publication, topic, by: node, sent: sent, at: world.now, exemptUntil: groundTruth.exemptUntil
-            ) { [inspector] id, since in inspector.isKeyExempt(id, since: since) }
+                publication, topic: topic, fromNode: node, sentAt: sent, at: world.now,
+                exemptUntil: groundTruth.exemptUntil
+            ) { [inspector] id, since in inspector.isIdempotencyKeyExempt(of: id, sentAt: since) }
         }
     }
 
-    /// Checks that a node which rejected `count` tasks was really near its capacity. Only open tasks use capacity;
-    /// finished tasks that wait to be written to the registry do not.
-    private func checkCapacityRejection(for count: Int, at node: Int) -> Violation? {
+    /// Checks that a node which rejected `count` tasks as full was really near its capacity. Only unfinished tasks use
+    /// capacity; finished tasks that wait to be written to the registry do not.
+    private func checkCapacityRejection(taskCount count: Int, onNode node: Int) -> Violation? {
         let open = world.nodes[node].inspect { core in
             core.servedLedgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount }
         }
@@ -118,7 +127,7 @@ final class ResponseChecker: @unchecked Sendable {
             at: world.now)
     }
 
-    private func checkKeyCapacityRejection(of home: NodeName) -> Violation? {
+    private func checkKeyCapacityRejection(byNode home: NodeName) -> Violation? {
         guard let node = groundTruth.nodeIndex(named: home), let limit = world.settings.maxKeyBytes else {
             return Violation(
                 .rejectedDespiteCapacity, "\(home) rejected some idempotency keys as over capacity", at: world.now)
@@ -134,30 +143,35 @@ final class ResponseChecker: @unchecked Sendable {
             at: world.now)
     }
 
-    private func checkRepeatedKey(_ first: TaskID, _ second: TaskID, _ how: String, _ node: Int) -> Violation? {
-        guard first != second || how == "by another request",
-            !inspector.isKeyExempt(first, since: submissions.sendTime(first))
+    private func checkReusedIdempotencyKey(
+        firstTask first: TaskID, secondTask second: TaskID, reuseDescription wording: String, node: Int
+    ) -> Violation? {
+        guard first != second || wording == "by another request",
+            !inspector.isIdempotencyKeyExempt(of: first, sentAt: submissions.firstSendTime(of: first))
         else { return nil }
         return Violation(
-            .keyTwice, "\(first) was accepted under a key, and \(second) \(how) at node \(node)", at: world.now)
+            .keyTwice, "\(first) was accepted under a key, and \(second) \(wording) at node \(node)", at: world.now)
     }
 
     // MARK: Task changes
 
-    private func checkChange(
-        _ change: TaskChange, _ id: TaskID, _ outcome: Result<TaskChangeOutcome, TaskLookupError>, from node: Int,
-        _ requestedAt: Instant
+    private func checkChangeResponse(
+        _ change: TaskChange, to id: TaskID, outcome: Result<TaskChangeOutcome, TaskLookupError>, fromNode node: Int,
+        requestedAt: Instant
     ) -> Violation? {
         switch outcome {
         case .success(.applied(let snapshot?)):
             if case .change(let priority, let delay) = change {
                 submissions.recordConfirmedChange(
-                    id, priority: priority, delay: delay, requestedAt: requestedAt, at: world.now)
+                    to: id, priority: priority, delayMilliseconds: delay, requestedAt: requestedAt, at: world.now)
             }
             // The task may have finished again since the change.
-            return checkSnapshot(id, snapshot, from: node, requestedAt, isAcknowledged: true)
-        case .success(.rejected(_, let snapshot?)): return checkSnapshot(id, snapshot, from: node, requestedAt)
-        case .failure(.unknown): return checkNotFound(id, "unknown", by: node, requestedAt)
+            return checkSnapshot(
+                of: id, snapshot: snapshot, fromNode: node, requestedAt: requestedAt, confirmsChange: true)
+        case .success(.rejected(_, let snapshot?)):
+            return checkSnapshot(of: id, snapshot: snapshot, fromNode: node, requestedAt: requestedAt)
+        case .failure(.unknown):
+            return checkNotFoundResponse(for: id, reportedAs: "unknown", fromNode: node, requestedAt: requestedAt)
         case .success(.applied(nil)) where change == .purge:
             submissions.recordPurge(id, at: world.now)
             return nil
@@ -167,18 +181,18 @@ final class ResponseChecker: @unchecked Sendable {
 
     /// Returns whether a client has requested a purge that may include the task, either by ID or as a dead letter.
     func mayBePurged(_ id: TaskID) -> Bool {
-        guard let known = submissions[id] else { return submissions.isBulkPurgeRequested(nil) }
+        guard let known = submissions[id] else { return submissions.isBulkPurgeRequested(forQueue: nil) }
         if known.isPurgeRequested { return true }
-        guard submissions.isBulkPurgeRequested(known.task.spec.queue) else { return false }
+        guard submissions.isBulkPurgeRequested(forQueue: known.task.spec.queue) else { return false }
         // Always include dependent tasks, which can fail through a parent without a failed handler run of their own.
         return known.task.style == .dependent
             || world.observations.runs(of: id).contains { if case .failed? = $0.end { true } else { false } }
     }
 
-    /// Records the reported dead letters that a complete bulk purge must have removed, provided that no ledger changed
-    /// its owner meanwhile.
+    /// Records the known dead letters that a completed bulk purge must have removed. Does nothing if the cluster view
+    /// changed around the time of the request. Always returns nil.
     private func recordBulkPurge(
-        _ bulkChange: DeadLetterChange, _ outcome: DeadLetterChangeOutcome, _ requestedAt: Instant
+        _ bulkChange: DeadLetterChange, outcome: DeadLetterChangeOutcome, requestedAt: Instant
     ) -> Violation? {
         guard bulkChange.isPurge, outcome.missing.isEmpty, outcome.remaining == 0, submissions.lastBulkRetry == nil,
             groundTruth.viewSince + .seconds(5) < requestedAt
@@ -196,12 +210,12 @@ final class ResponseChecker: @unchecked Sendable {
 
     /// Checks that an acknowledged workflow is found, and that its final status never changes.
     private func checkWorkflowLookup(
-        _ lookup: Result<WorkflowSnapshot, TaskLookupError>, _ id: TaskID, by node: Int, _ requestedAt: Instant
+        _ lookup: Result<WorkflowSnapshot, TaskLookupError>, of id: TaskID, fromNode node: Int, requestedAt: Instant
     )
         -> Violation?
     {
         guard let known = submissions.workflows[id], let accepted = known.acceptedAt, accepted < requestedAt,
-            !inspector.isExemptFromChecks(id, since: known.sentAt)
+            !inspector.isExemptFromChecks(id, sentAt: known.sentAt)
         else { return nil }
         switch lookup {
         case .failure(.unknown), .failure(.expired):
@@ -209,13 +223,13 @@ final class ResponseChecker: @unchecked Sendable {
             return Violation(.denied, "node \(node) reported the workflow \(id) as unknown", at: world.now)
         case .success(let workflow):
             guard workflow.root.status.isFinal else { return nil }
-            return submissions.workflows.checkReportedStatus(id, workflow.root.status, at: world.now)
+            return submissions.workflows.recordAndCheckFinalStatus(of: id, status: workflow.root.status, at: world.now)
         case .failure: return nil
         }
     }
 
     /// Checks that a task's history begins with the acceptance, has ascending run numbers, and lists no attempt twice.
-    private func checkDiagnosis(_ diagnosis: TaskDiagnosis, _ id: TaskID, from node: Int, _ requestedAt: Instant)
+    private func checkDiagnosis(_ diagnosis: TaskDiagnosis, of id: TaskID, fromNode node: Int, requestedAt: Instant)
         -> Violation?
     {
         diagnosisCount += 1
@@ -234,7 +248,7 @@ final class ResponseChecker: @unchecked Sendable {
             }
             run = transition.run
         }
-        if let problem = blockerProblem(diagnosis) {
+        if let problem = problemWithReportedBlockers(in: diagnosis) {
             return Violation(
                 .impossibleOutcome, "node \(node) returned a wrong diagnosis for \(id): \(problem)", at: world.now)
         }
@@ -244,9 +258,9 @@ final class ResponseChecker: @unchecked Sendable {
             requestedAt: requestedAt, at: world.now)
     }
 
-    /// Returns a problem unless the explanation names its blocker in both `blockers` and `detail`, and the blocker is
-    /// related to the task.
-    private func blockerProblem(_ diagnosis: TaskDiagnosis) -> String? {
+    /// Returns a problem with the blockers that a diagnosis gives for a waiting task, or nil if they are valid. A
+    /// blocker must appear in both `blockers` and `detail`, and must be related to the task.
+    private func problemWithReportedBlockers(in diagnosis: TaskDiagnosis) -> String? {
         let (task, explanation) = (diagnosis.task, diagnosis.explanation)
         switch explanation.reason {
         case .order where explanation.ahead != 0:
@@ -270,12 +284,12 @@ final class ResponseChecker: @unchecked Sendable {
     }
 
     private func checkEarlierState(
-        of id: TaskID, at time: Instant, _ lookup: Result<HistoricalLookup, TaskLookupError>, by node: Int
+        of id: TaskID, at time: Instant, lookup: Result<HistoricalLookup, TaskLookupError>, fromNode node: Int
     )
         -> Violation?
     {
         guard let known = submissions[id], !isExemptFromChecks(id) else { return nil }
-        groundTruth.updateClockError()
+        groundTruth.recordMaxClockError()
         let past = EarlierStateChecker(id: id, known: known, time: time, world: world, groundTruth: groundTruth)
         earlierStateCount += 1
         if past.isFaultFree { faultFreeEarlierStateCount += 1 }
@@ -289,9 +303,9 @@ final class ResponseChecker: @unchecked Sendable {
             }
     }
 
-    /// Checks that the holders named in a receipt have the task. One task represents the whole batch, because the batch
-    /// consists of adjacent entries in one ledger.
-    private func checkReceipt(_ tasks: [AcceptedTask]) -> Violation? {
+    /// Checks that every node which a submission's receipt names as a holder has the task. Only the last task is
+    /// checked, because a batch consists of adjacent entries in one ledger.
+    private func checkReceiptHolders(of tasks: [AcceptedTask]) -> Violation? {
         guard let task = tasks.last else { return nil }
         receiptCount += 1
         // A paused or partitioned owner may respond late, with holders that were correct at commit time.
@@ -310,7 +324,7 @@ final class ResponseChecker: @unchecked Sendable {
             // A new view may have removed this replica between the commit and the response, or the disk may have been
             // lost.
             guard hasTask == false, !isLate, !isExemptFromChecks(task.id), groundTruth.damagedLedgers.isEmpty,
-                world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(name)
+                world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(onNodeNamed: name)
             else { continue }
             // A view that removes this replica may have been installed since the last inspection.
             if let violation = inspector.inspectAllNodes() { return violation }
@@ -325,7 +339,7 @@ final class ResponseChecker: @unchecked Sendable {
     }
 
     /// Checks that steps added to a workflow are on every replica that the newest view lists for the workflow's ledger.
-    /// The last step represents all of them.
+    /// Only the last step is checked, because the steps are replicated in order.
     private func checkAddedStepsAreReplicated(_ addition: Observations.Addition) -> Violation? {
         guard let id = addition.ids.last, let ledger = inspector.ledger(containing: addition.workflow),
             let assignment = groundTruth.view?.ledger(ledger), groundTruth.damagedLedgers.isEmpty,
@@ -333,7 +347,7 @@ final class ResponseChecker: @unchecked Sendable {
         else { return nil }
         for replica in assignment.replicas {
             guard let index = groundTruth.nodeIndex(named: replica.name), world.nodes[index].isUp,
-                !groundTruth.hasRecentDataLoss(replica.name)
+                !groundTruth.hasRecentDataLoss(onNodeNamed: replica.name)
             else { continue }
             let hasTask = world.nodes[index].inspect { core in
                 core.servedLedgers.contains { $0.copy.state[id] != nil } || core.copies.contains { $0.state[id] != nil }
@@ -352,18 +366,20 @@ final class ResponseChecker: @unchecked Sendable {
     }
 
     /// Checks a task snapshot against the submission and against earlier responses.
-    /// - Parameter isAcknowledged: Whether the snapshot confirms a change. Other responses may show an unfinished run
-    ///   that is not yet committed (rule R5).
+    /// - Parameter confirmsChange: Whether the snapshot is the response to an applied change, and must therefore be
+    ///   committed (rule R5). Other responses may show an unfinished run that is not yet committed.
     private func checkSnapshot(
-        _ id: TaskID, _ snapshot: TaskSnapshot, from node: Int, _ requestedAt: Instant, isAcknowledged: Bool = false
+        of id: TaskID, snapshot: TaskSnapshot, fromNode node: Int, requestedAt: Instant, confirmsChange: Bool = false
     ) -> Violation? {
         // Simulated clients also know IDs that no response has returned, so they may see a task that is not committed.
-        if let violation = submissions.checkLedgerTask(id, snapshot.spec, at: world.now, isCommitted: false) {
+        if let violation = submissions.checkTaskMatchesSubmission(
+            id, spec: snapshot.spec, at: world.now, isCommitted: false)
+        {
             return violation
         }
         if !isExemptFromChecks(id),
             let violation = submissions.checkReportedState(
-                id, run: snapshot.run, isCommitted: isAcknowledged || snapshot.status.isFinal,
+                id, run: snapshot.run, isCommitted: confirmsChange || snapshot.status.isFinal,
                 priority: snapshot.spec.priority, requestedAt: requestedAt, at: world.now)
         {
             return violation
@@ -377,31 +393,33 @@ final class ResponseChecker: @unchecked Sendable {
                 "node \(node) reported \(id) as \(snapshot.status.name), but it was reported earlier as \(reported)",
                 at: world.now)
         }
-        return checkOutcome(id, outcome, from: node)
+        return checkReportedOutcome(of: id, outcome: outcome, fromNode: node)
     }
 
-    private func checkArchivedDocument(_ id: TaskID, _ document: [UInt8], from node: Int) -> Violation? {
+    private func checkArchivedOutcome(of id: TaskID, document: [UInt8], fromNode node: Int) -> Violation? {
         guard let outcome = ReportedOutcome(document: document) else {
             return Violation(
                 .impossibleOutcome, "the registry value that node \(node) read for \(id) is not an outcome",
                 at: world.now)
         }
-        return checkOutcome(id, outcome, from: node)
+        return checkReportedOutcome(of: id, outcome: outcome, fromNode: node)
     }
 
-    private func checkOutcome(_ id: TaskID, _ outcome: ReportedOutcome, from node: Int) -> Violation? {
+    private func checkReportedOutcome(of id: TaskID, outcome: ReportedOutcome, fromNode node: Int) -> Violation? {
         outcomeCount += 1
         if isExemptFromChecks(id) { return nil }
-        if let violation = submissions.checkReportedOutcome(id, outcome, at: world.now) { return violation }
-        return checkOutcomeIsPossible(id, outcome)
+        if let violation = submissions.recordAndCheckOutcome(of: id, outcome: outcome, at: world.now) {
+            return violation
+        }
+        return checkOutcomeIsPossible(for: id, outcome: outcome)
     }
 
     private func isExemptFromChecks(_ id: TaskID) -> Bool {
-        inspector.isExemptFromChecks(id, since: submissions[id]?.sentAt)
+        inspector.isExemptFromChecks(id, sentAt: submissions[id]?.sentAt)
     }
 
     /// Checks that an outcome follows from what the handlers did, or from the task's options.
-    func checkOutcomeIsPossible(_ id: TaskID, _ outcome: ReportedOutcome) -> Violation? {
+    func checkOutcomeIsPossible(for id: TaskID, outcome: ReportedOutcome) -> Violation? {
         guard let known = submissions[id], !isExemptFromChecks(id) else { return nil }
         let runs = world.observations.runs(of: id).filter { $0.token.run == outcome.run }
         let isPossible: Bool
@@ -413,16 +431,19 @@ final class ResponseChecker: @unchecked Sendable {
             case "scripted":
                 isPossible =
                     runs.contains { if case .failed? = $0.end { true } else { false } }
-                    && (known.task.script.outcome == .failsPermanently || hasNoRetryLeft(known.task.spec, runs.count))
-            case "timeout": isPossible = hasNoRetryLeft(known.task.spec, runs.count)
+                    && (known.task.script.outcome == .failsPermanently
+                        || mayHaveNoRetryLeft(known.task.spec, attemptCount: runs.count))
+            case "timeout": isPossible = mayHaveNoRetryLeft(known.task.spec, attemptCount: runs.count)
             case "interrupted": isPossible = known.task.spec.delivery == .atMostOnce
             // This failure occurs while a disk rejects writes and no other node is reachable.
             case "result_not_kept":
                 isPossible =
-                    runs.contains { $0.end == .completed } && hasNoRetryLeft(known.task.spec, runs.count)
+                    runs.contains { $0.end == .completed }
+                    && mayHaveNoRetryLeft(known.task.spec, attemptCount: runs.count)
                     && groundTruth.machines.contains { $0.activeDiskFaults > 0 || $0.lastDiskFaultEnd != nil }
             case "dependency_failed": isPossible = runs.isEmpty && known.task.spec.dependencies.onFailure == .fail
-            // An attempt that ends or starts just before its process exits also counts as interrupted.
+            // Require only three runs, because an attempt that starts or ends just before its process exits also counts
+            // as interrupted.
             case "poison": isPossible = runs.count >= 3
             default: isPossible = false
             }
@@ -441,13 +462,15 @@ final class ResponseChecker: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Returns whether the task may have used all its retries. Each counted failure needs its own started attempt,
-    /// except for worker tasks: a lease can time out although the worker never received it.
-    private func hasNoRetryLeft(_ spec: TaskSpec, _ runs: Int) -> Bool {
+    /// Returns whether the task may have used all its retries, given the number of attempts that started. Always true
+    /// for a task for external workers, because a lease can time out although the worker never received it.
+    private func mayHaveNoRetryLeft(_ spec: TaskSpec, attemptCount runs: Int) -> Bool {
         spec.type == SimulatedWorkers.taskType || runs > (spec.delivery == .atMostOnce ? 0 : Int(spec.retry.maxRetries))
     }
 
-    private func checkNotFound(_ id: TaskID, _ how: String, by node: Int, _ requestedAt: Instant) -> Violation? {
+    private func checkNotFoundResponse(
+        for id: TaskID, reportedAs wording: String, fromNode node: Int, requestedAt: Instant
+    ) -> Violation? {
         guard let known = submissions[id], let accepted = known.acceptedAt, accepted < requestedAt,
             !isExemptFromChecks(id)
         else {
@@ -458,7 +481,7 @@ final class ResponseChecker: @unchecked Sendable {
         if mayBeLostWithRegistry(id) { return nil }
         return Violation(
             .denied,
-            "node \(node) reported \(id) as \(how), but it was accepted \((requestedAt - accepted).milliseconds) ms earlier"
+            "node \(node) reported \(id) as \(wording), but it was accepted \((requestedAt - accepted).milliseconds) ms earlier"
                 + (known.reportedOutcomes[known.run].map { ", and reported as \($0.outcome)" } ?? ""), at: world.now)
     }
 
@@ -473,7 +496,8 @@ final class ResponseChecker: @unchecked Sendable {
         return hasRedisLostData() && !isKept && isOnlyInRegistry(id)
     }
 
-    /// Returns whether the task's ledger has evicted the task, or was retired, after the outcome was written to Redis.
+    /// Returns whether the task's ledger no longer holds the task, because the ledger has evicted the task or was
+    /// deleted. The outcome then exists at most in Redis.
     func isOnlyInRegistry(_ id: TaskID) -> Bool {
         if inspector.history(of: id)?.isEvicted == true || inspector.isEvicted(id) { return true }
         return inspector.ledger(containing: id).map { groundTruth.view?.ledger($0) == nil } ?? false
@@ -481,9 +505,9 @@ final class ResponseChecker: @unchecked Sendable {
 }
 
 extension ResponseChecker {
-    /// Checks that no node with a permit still accepts a revoked API token. Skipped if all replicas of a ledger were
-    /// lost, because the settings may have been lost too.
-    private func checkTokenRevocation(of digest: [UInt8]) -> Violation? {
+    /// Checks that no node with up-to-date settings still accepts a revoked API token. Skipped if all replicas of a
+    /// ledger were lost, because the revocation may have been lost with them.
+    private func checkRevokedTokenIsRejected(digest: [UInt8]) -> Violation? {
         let acceptingNode = world.nodes.firstIndex { node in
             node.inspect {
                 $0.service.security.hasLatestSettings

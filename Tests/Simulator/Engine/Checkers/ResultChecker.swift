@@ -9,7 +9,8 @@ struct ResultChecker {
     let groundTruth: GroundTruth
     let isExempt: (TaskID) -> Bool
 
-    /// Returns a violation for the first result that is missing or has too few copies.
+    /// Returns a violation for the first result that is missing or has too few copies, or nil if all results are
+    /// intact.
     /// - Parameter records: The records of all tasks in all ledgers.
     func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
         guard let view = groundTruth.view else { return nil }
@@ -50,12 +51,15 @@ struct ResultChecker {
 extension SimulatedNode {
     /// Returns whether the node's disk has the result file with the correct checksum.
     func hasIntactResult(_ id: ResultID, _ result: DetachedResult) -> Bool {
-        disk.contents(ResultFile.fileName(for: id, byteCount: Int(result.byteCount))).map(ResultFile.checksum)
+        disk.contents(ofFileNamed: ResultFile.fileName(for: id, byteCount: Int(result.byteCount))).map(
+            ResultFile.checksum)
             == result.checksum
     }
 }
 
 extension World {
     /// The number of result files on all disks.
-    var largeResultCount: Int { nodes.reduce(0) { $0 + $1.disk.files.count { ResultFile.parse($0.name) != nil } } }
+    var largeResultCount: Int {
+        nodes.reduce(0) { $0 + $1.disk.files.count { ResultFile.parse(fileName: $0.name) != nil } }
+    }
 }

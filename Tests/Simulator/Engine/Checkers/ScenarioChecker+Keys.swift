@@ -11,7 +11,8 @@ import ApusTaskLedger
 ///   value as recorded.
 /// - A signal has one task, unless that task expires. No signal or file is evicted before its lifetime ends.
 extension ScenarioChecker {
-    /// A period shorter than the time for which a home node remembers a request that has no idempotency key.
+    /// The period within which a resent request is certainly recognized as a duplicate without an idempotency key.
+    /// Nodes remember such requests for longer than this period.
     private static let repeatWindow = Duration.seconds(20)
 
     func checkUniqueKey(of acceptance: Acceptance, in ledger: LedgerID) throws(Violation) {
@@ -29,7 +30,9 @@ extension ScenarioChecker {
                 case .end: isOpen
                 case .period(let time):
                     wereAcceptedWithin(
-                        time, other.allRequests + ScenarioTask.decodeAll(from: acceptance.spec.payload).map(\.number))
+                        milliseconds: time,
+                        requestNumbers: other.allRequests
+                            + ScenarioTask.decodeAll(from: acceptance.spec.payload).map(\.number))
                 }
             if counts {
                 throw makeViolation(
@@ -38,8 +41,9 @@ extension ScenarioChecker {
         }
     }
 
-    /// Returns whether the requests with these numbers were all sent and accepted within less than `milliseconds`.
-    private func wereAcceptedWithin(_ milliseconds: UInt64, _ numbers: [Int]) -> Bool {
+    /// Returns whether less than `milliseconds` passed from the first send to the last acknowledgment of the given
+    /// requests. Returns false if a request was not acknowledged.
+    private func wereAcceptedWithin(milliseconds: UInt64, requestNumbers numbers: [Int]) -> Bool {
         let times = numbers.flatMap { [sent.requests[$0]?.sentAt, sent.requests[$0]?.acceptedAt] }.compactMap(\.self)
         guard times.count == 2 * numbers.count, let first = times.min(), let last = times.max() else { return false }
         return isCertainlyShorter(last - first, than: milliseconds)
@@ -72,7 +76,7 @@ extension ScenarioChecker {
                 throw makeViolation(.keyTwice, "request \(number) received the task IDs \(request.tasks)")
             }
             guard request.spec.unique?.onRepeat != .keep, !tasks.contains(reported),
-                isLedgerFullyObserved(of: reported) || committedTasks[reported]?.end != nil
+                isLedgerFullyObserved(containing: reported) || committedTasks[reported]?.end != nil
             else { continue }
             throw makeViolation(.payloadLost, "request \(number) was reported to be in \(reported), but is in \(tasks)")
         }
@@ -96,7 +100,8 @@ extension ScenarioChecker {
                 $0.target == target && ($0.isRecorded != false || state.ends.count > 1)
             }
             for (_, event) in state.ends {
-                guard let given = Self.completionSize(in: event), !possible.contains(where: { $0.bytes == given })
+                guard let given = Self.externalResultByteCount(in: event),
+                    !possible.contains(where: { $0.bytes == given })
                 else {
                     continue
                 }
@@ -105,9 +110,9 @@ extension ScenarioChecker {
             }
         }
         for completion in sent.completions {
-            guard let (id, status) = completion.reportedEnd, isLedgerFullyObserved(of: id) else { continue }
+            guard let (id, status) = completion.reportedEnd, isLedgerFullyObserved(containing: id) else { continue }
             let ends = committedTasks[id]?.ends.filter { $0.kind == status.name } ?? []
-            let isOwn = ends.contains { Self.completionSize(in: $0.event) == .some(completion.bytes) }
+            let isOwn = ends.contains { Self.externalResultByteCount(in: $0.event) == .some(completion.bytes) }
             guard ends.isEmpty || completion.isRecorded == true && !isOwn else { continue }
             throw makeViolation(
                 .falseSignal,
@@ -117,7 +122,7 @@ extension ScenarioChecker {
 
     /// Returns the size in bytes of the value with which a client completed the task, or `.some(nil)` if a client
     /// failed the task. Returns `.none` for any other event.
-    private static func completionSize(in event: LedgerEvent) -> Int?? {
+    private static func externalResultByteCount(in event: LedgerEvent) -> Int?? {
         switch event {
         case .completed(_, _, let result, _, _): result.byteCount
         case .failed(_, _, let failure, _, _) where failure.type == SubmittedScenarios.declined: .some(nil)

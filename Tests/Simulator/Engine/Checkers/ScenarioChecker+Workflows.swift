@@ -16,7 +16,8 @@ extension ScenarioChecker {
         var steps: [TaskID] = []
         /// The compensations and callbacks of the current run.
         var followUps: [WorkflowPart.Role] = []
-        /// For each step, the position of the entry that last compensated the step. Never iterated.
+        /// For each compensated step, the index of the ledger entry that last compensated it. Never iterated, because
+        /// dictionary order is not deterministic.
         var undone: [TaskID: Int] = [:]
         var retries = 0
         /// The position of the entry that began the current run.
@@ -25,7 +26,9 @@ extension ScenarioChecker {
 
     /// Applies a ledger event to the state of the task's workflow, and checks the event.
     /// - Parameter state: The state of the task after the event.
-    mutating func applyWorkflowEvent(_ event: LedgerEvent, _ position: Int, _ id: TaskID, _ state: CommittedTask)
+    mutating func applyWorkflowEvent(
+        _ event: LedgerEvent, atPosition position: Int, to id: TaskID, state: CommittedTask
+    )
         throws(Violation)
     {
         guard let part = state.spec.workflow else { return }
@@ -42,9 +45,9 @@ extension ScenarioChecker {
             workflow.followUps = []
         case (.released, .root): problem = retryProblem(of: workflow)
         case (.workflowEnded(_, let status, _, _, _), .root(let plan)):
-            problem = workflowOutcomeProblem(of: root, workflow, status, plan)
-        case (.released, .step) where state.pause == nil: try checkJoin(of: id, state, workflow)
-        case (.leased, .step): try checkParents(of: id, state, workflow)
+            problem = workflowOutcomeProblem(of: root, workflow: workflow, status: status, plan: plan)
+        case (.released, .step) where state.pause == nil: try checkGroupJoinRelease(of: id, state: state, in: workflow)
+        case (.leased, .step): try checkDependenciesAreMet(of: id, state: state, in: workflow)
         case (.evicted, .step) where committedTasks[root]?.end == nil:
             problem = "is unfinished, but its step \(id) was evicted"
         default: break
@@ -54,7 +57,7 @@ extension ScenarioChecker {
     }
 
     func checkWorkflowRetries() throws(Violation) {
-        for id in ids where committedTasks[id]?.spec.isWorkflow == true && isLedgerFullyObserved(of: id) {
+        for id in ids where committedTasks[id]?.spec.isWorkflow == true && isLedgerFullyObserved(containing: id) {
             let (reported, retries) = (sent.workflows[id] ?? .init(), workflows[id]?.retries ?? 0)
             guard retries < reported.retriesConfirmed || retries > reported.retriesRequested else { continue }
             throw makeViolation(
@@ -71,7 +74,7 @@ extension ScenarioChecker {
             if let other = started.updateValue(id, forKey: task) {
                 throw makeViolation(.falseWorkflow, "\(task) started both \(other) and \(id)")
             }
-            if committedTasks[task]?.end?.kind == "completed", isLedgerFullyObserved(of: id),
+            if committedTasks[task]?.end?.kind == "completed", isLedgerFullyObserved(containing: id),
                 committedTasks[id]?.end?.kind != "completed"
             {
                 throw makeViolation(.falseWorkflow, "\(task) has completed, but its workflow \(id) has not")
@@ -85,7 +88,7 @@ extension ScenarioChecker {
         return end.kind == "completed" && end.position > workflow.undone[step] ?? -1
     }
 
-    private func checkJoin(of id: TaskID, _ state: CommittedTask, _ workflow: Workflow) throws(Violation) {
+    private func checkGroupJoinRelease(of id: TaskID, state: CommittedTask, in workflow: Workflow) throws(Violation) {
         guard let join = state.spec.join else { return }
         let awaited = workflow.steps.first { step in
             guard let other = committedTasks[step], other.spec.isGate || other.spec.group == join.group else {
@@ -107,7 +110,7 @@ extension ScenarioChecker {
             "\(id) started after \((began - sentAt).milliseconds) ms of its \(timeout) ms timeout, without \(awaited)")
     }
 
-    private func checkParents(of id: TaskID, _ state: CommittedTask, _ workflow: Workflow) throws(Violation) {
+    private func checkDependenciesAreMet(of id: TaskID, state: CommittedTask, in workflow: Workflow) throws(Violation) {
         if state.spec.join != nil, state.pause == nil, !state.isReleased {
             throw makeViolation(.startedBlocked, "\(id) was leased before it was released from its group")
         }
@@ -133,7 +136,7 @@ extension ScenarioChecker {
     }
 
     private func workflowOutcomeProblem(
-        of root: TaskID, _ workflow: Workflow, _ status: TaskStatus, _ plan: WorkflowPlan
+        of root: TaskID, workflow: Workflow, status: TaskStatus, plan: WorkflowPlan
     )
         -> String?
     {

@@ -21,9 +21,9 @@ struct ScenarioChecker {
     struct CommittedTask {
         let spec: TaskSpec
         let ledger: LedgerID
-        /// The numbers of the scenario tasks in the current payload.
+        /// The `ScenarioTask.number` of each request that the task's current payload contains.
         var payload: [Int]
-        /// The numbers of all scenario tasks that the payload has ever contained.
+        /// The `ScenarioTask.number` of each request that the task's payload has ever contained.
         var allRequests: [Int]
         var wasLeased = false
         /// The outcome of the current run and the position of its entry. Nil while the run is unfinished.
@@ -43,14 +43,15 @@ struct ScenarioChecker {
     let inspector: ClusterInspector
     let responseChecker: ResponseChecker
     let sent: SubmittedScenarios
-    /// Iterated only in the order of `ids`, for determinism.
+    /// The committed state of each task, by ID. Iterated only in the order of `ids`, so that runs are deterministic.
     private(set) var committedTasks: [TaskID: CommittedTask] = [:]
     private(set) var ids: [TaskID] = []
-    /// Never iterated, because dictionary order is not deterministic.
+    /// The state of each workflow, by the ID of its root task. Never iterated, because dictionary order is not
+    /// deterministic.
     var workflows: [TaskID: Workflow] = [:]
     private var parentOutcomes: [(child: TaskID, parent: TaskID, outcome: ParentOutcome)] = []
 
-    /// Returns nil if the run cannot be checked, because entries may be missing.
+    /// Creates the checker. Returns nil if the run cannot be checked, because committed entries may be missing.
     init?(_ clients: ScenarioClients, _ inspector: ClusterInspector, _ responseChecker: ResponseChecker) {
         groundTruth = clients.clients.groundTruth
         guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty, groundTruth.damagedLedgers.isEmpty,
@@ -67,10 +68,10 @@ struct ScenarioChecker {
         do throws(Violation) {
             for (ledger, history) in inspector.histories.sorted(by: { $0.key < $1.key }) {
                 for (position, entry) in history.scenarioEntries.enumerated() {
-                    try applyEntry(entry, position, in: ledger)
+                    try applyEntry(entry, atPosition: position, in: ledger)
                 }
             }
-            for id in sent.accepted where committedTasks[id] == nil && isLedgerFullyObserved(of: id) {
+            for id in sent.accepted where committedTasks[id] == nil && isLedgerFullyObserved(containing: id) {
                 throw makeViolation(.lost, "\(id) was accepted, but no ledger has committed it")
             }
             for reported in parentOutcomes {
@@ -86,13 +87,13 @@ struct ScenarioChecker {
         }
     }
 
-    func makeViolation(_ property: Invariant, _ detail: String) -> Violation {
-        Violation(property, detail, at: world.now)
+    func makeViolation(_ invariant: Invariant, _ detail: String) -> Violation {
+        Violation(invariant, detail, at: world.now)
     }
 
-    /// Returns whether all entries of the task's ledger were seen. A ledger may be deleted before its last entries are
-    /// inspected.
-    func isLedgerFullyObserved(of id: TaskID) -> Bool {
+    /// Returns whether all entries of the task's ledger were seen. Returns false for a deleted ledger, because its last
+    /// entries may never have been inspected.
+    func isLedgerFullyObserved(containing id: TaskID) -> Bool {
         inspector.ledger(containing: id).flatMap { groundTruth.view?.ledger($0) } != nil
     }
 
@@ -105,7 +106,9 @@ struct ScenarioChecker {
 
     // MARK: Entries
 
-    private mutating func applyEntry(_ entry: LedgerHistory.ScenarioEntry, _ position: Int, in ledger: LedgerID)
+    private mutating func applyEntry(
+        _ entry: LedgerHistory.ScenarioEntry, atPosition position: Int, in ledger: LedgerID
+    )
         throws(Violation)
     {
         guard let id = entry.event.task else { return }
@@ -128,7 +131,7 @@ struct ScenarioChecker {
             state.payload += numbers
             state.allRequests += numbers
         case .leased(_, let lease):
-            try checkStart(of: id, state, lease.token)
+            try checkAttemptStart(of: id, state: state, token: lease.token)
             state.wasLeased = true
         case .suspended(_, let token, let suspension, _, _):
             state.pause = (token, suspension)
@@ -157,17 +160,19 @@ struct ScenarioChecker {
             state.ends.append((kind, entry.event))
         }
         if entry.end == nil { state.end = nil }
-        if state.spec.workflow != nil { try applyWorkflowEvent(entry.event, position, id, state) }
+        if state.spec.workflow != nil {
+            try applyWorkflowEvent(entry.event, atPosition: position, to: id, state: state)
+        }
         if case .suspended = entry.event { state.isReleased = false }
         committedTasks[id] = state
     }
 
-    private func checkStart(of id: TaskID, _ state: CommittedTask, _ token: FencingToken) throws(Violation) {
+    private func checkAttemptStart(of id: TaskID, state: CommittedTask, token: FencingToken) throws(Violation) {
         guard !state.spec.isExternalWait else {
             throw makeViolation(.falseSignal, "\(id) was leased while waiting for external completion")
         }
         let runs = world.observations.runs(of: id)
-        let input = world.observations.input(of: id, token)
+        let input = world.observations.scenarioInput(of: id, token: token)
         if let numbers = input?.scenarioTasks.map(\.number), numbers != state.payload {
             throw makeViolation(
                 .payloadLost, "\(id) started under \(token) with \(numbers), but its payload is \(state.payload)")
@@ -204,7 +209,7 @@ struct ScenarioChecker {
         throws(Violation)
     {
         guard let state = committedTasks[parent],
-            isLedgerFullyObserved(of: parent)
+            isLedgerFullyObserved(containing: parent)
                 || state.spec.workflow == nil
                     && state.end != nil
         else { return }
@@ -216,7 +221,7 @@ struct ScenarioChecker {
         let fits = state.ends.contains { kind, event in
             guard state.spec.isExternalWait, case .completed(_, _, let result, _, _) = event, outcome.end == .completed
             else { return kind == outcome.end.name }
-            let value = SubmittedScenarios.makeValue(byteCount: result.byteCount)
+            let value = SubmittedScenarios.makeResultValue(byteCount: result.byteCount)
             return outcome.resultBytes == value.count && outcome.result ?? value == value
         }
         guard !fits else { return }

@@ -5,9 +5,9 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Checks that schedules fire once the cluster has recovered. During a period without view changes or restarts, a
-/// schedule's home must process every firing time that its own clock reaches. `SubmittedSchedules` checks that no
-/// firing time has two tasks.
+/// Checks that schedules fire once the cluster has recovered. During a period without view changes or restarts, the
+/// node that runs a schedule must process every firing time that its own clock reaches. `SubmittedSchedules` checks
+/// that no firing time has two tasks.
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class ScheduleChecker: @unchecked Sendable {
@@ -39,13 +39,13 @@ final class ScheduleChecker: @unchecked Sendable {
     }
 
     /// Starts the observed period by recording the view and the clocks. Does nothing unless the cluster is healthy.
-    func beginObservation(isHealthy: Bool) {
-        guard isHealthy, let view = groundTruth.view else { return }
+    func startObserving(isClusterHealthy: Bool) {
+        guard isClusterHealthy, let view = groundTruth.view else { return }
         baseline = Baseline(view: view.number, clocks: wallClockTimes(), starts: world.nodes.map(\.startCount))
     }
 
     /// Ends the observed period, and checks every firing time in that period.
-    func endObservation() -> Violation? {
+    func stopObservingAndCheckFirings() -> Violation? {
         // A clock jump can repeat or skip firing times, and low capacity limits can delay firings.
         guard let baseline, let view = groundTruth.view, view.number == baseline.view,
             world.nodes.map(\.startCount) == baseline.starts,
@@ -54,12 +54,13 @@ final class ScheduleChecker: @unchecked Sendable {
         else { return nil }
         let clocks = wallClockTimes()
         for schedule in view.settings.schedules where !schedule.isPaused {
-            let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(for: schedule.name), in: .ordering)
+            let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(forSchedule: schedule.name), in: .ordering)
             guard let ledger = view.ledger(view.shards[Int(shard.rawValue)]),
                 groundTruth.exemptLedgers[ledger.id] == nil,
                 let home = groundTruth.nodeIndex(named: ledger.primary.name), home < baseline.clocks.count,
                 let timing = timing(of: schedule),
-                // A firing's key cannot be bound while its shard is moving to another home.
+                // Skip a schedule whose key shard is moving to another ledger, because the schedule cannot fire during
+                // the move.
                 view.moves.allSatisfy({ $0.shard != shard })
             else { continue }
             var time = max(baseline.clocks[home], schedule.since)
@@ -68,7 +69,7 @@ final class ScheduleChecker: @unchecked Sendable {
                 time = next
                 checkCount += 1
                 let firing = Firing(schedule: schedule.name, version: schedule.version, time: next)
-                let spec = TaskSpec(type: "t").makeSpec(forFiring: firing, delay: 0)
+                let spec = TaskSpec(type: "t").makeSpec(forFiring: firing, delayMilliseconds: 0)
                 guard let key = spec.idempotency?.key else { continue }
                 let name = KeyName(key: key, orderingKey: spec.orderingKey)
                 let isBound =
@@ -76,9 +77,9 @@ final class ScheduleChecker: @unchecked Sendable {
                         core.servedLedgers.contains { $0.copy.id == ledger.id && $0.copy.state.keys[name] != nil }
                     } ?? true
                 guard !isBound else { continue }
-                let problem = world.nodes[home].inspect { $0.firingBlocker(ofSchedule: schedule.name) } ?? nil
+                let problem = world.nodes[home].inspect { $0.problemBlockingNextRun(ofSchedule: schedule.name) } ?? nil
                 // A schedule whose queue is full fires when the queue has capacity again.
-                if let problem, problem.hasSuffix("is full"), hasBoundedQueue(schedule, view) { break }
+                if let problem, problem.hasSuffix("is full"), hasBoundedQueue(schedule, in: view) { break }
                 return Violation(
                     .notFired,
                     "\(schedule.name), version \(schedule.version), should have fired at \(next.milliseconds); the time is "
@@ -91,10 +92,10 @@ final class ScheduleChecker: @unchecked Sendable {
     }
 
     /// Returns whether the queue of the schedule's tasks has a limit on its length or bytes.
-    private func hasBoundedQueue(_ schedule: ScheduleSettings, _ view: View) -> Bool {
-        // Dropped: a view never contains an undecodable task.
+    private func hasBoundedQueue(_ schedule: ScheduleSettings, in view: View) -> Bool {
+        // Dropped: a decoding error cannot occur, because a view contains only valid tasks.
         guard let spec = try? TaskSpec(encoded: schedule.task) else { return false }
-        let queue = view.settings.queue(spec.queue)
+        let queue = view.settings.queueSettings(named: spec.queue)
         return queue.maxLength != nil || queue.maxBytes != nil
     }
 
@@ -104,7 +105,7 @@ final class ScheduleChecker: @unchecked Sendable {
             return .interval(milliseconds: Int64(milliseconds), from: schedule.since)
         case .cron(let text, _):
             // The cron expressions that the simulated clients use are independent of the time zone.
-            guard let expression = try? CronExpression(text) else { return nil }  // Dropped: clients send valid text.
+            guard let expression = try? CronExpression(text) else { return nil }  // Dropped: no parse error, as clients send valid text.
             return .cron(CronTimes(expression, in: .utc))
         }
     }

@@ -33,16 +33,16 @@ struct TopicChecker {
         }
         for id in records.keys.sorted() {
             guard let root = records[id], root.spec.isWorkflow, let topic = SubmittedTopics.topic(of: root.spec),
-                let message = submissions.topics[topic], !inspector.isExemptFromChecks(id, since: message.sentAt)
+                let message = submissions.topics[topic], !inspector.isExemptFromChecks(id, sentAt: message.sentAt)
             else { continue }
-            if let problem = messageProblem(of: root, tasks[id] ?? [], topic, message) {
+            if let problem = messageProblem(of: root, tasks: tasks[id] ?? [], topic: topic, message: message) {
                 return makeViolation("\(topic), published as \(id), \(problem)")
             }
         }
         for topic in submissions.topics.topics {
             guard let message = submissions.topics[topic], let reported = message.tasks else { continue }
             for (name, id) in reported.sorted(by: { $0.key < $1.key })
-            where records[id] == nil && !inspector.isExemptFromChecks(id, since: message.sentAt) {
+            where records[id] == nil && !inspector.isExemptFromChecks(id, sentAt: message.sentAt) {
                 guard world.redis?.results[id] == nil, !responseChecker.mayBePurged(id),
                     !(hasRedisLostData && responseChecker.isOnlyInRegistry(id))
                 else {
@@ -55,9 +55,9 @@ struct TopicChecker {
     }
 
     private func messageProblem(
-        of root: TaskRecord, _ tasks: [TaskRecord], _ topic: String, _ message: SubmittedTopics.Message
+        of root: TaskRecord, tasks: [TaskRecord], topic: String, message: SubmittedTopics.Message
     ) -> String? {
-        let hasAllRecords = world.redis?.results[root.id] == nil && !submissions.isBulkPurgeRequested(nil)
+        let hasAllRecords = world.redis?.results[root.id] == nil && !submissions.isBulkPurgeRequested(forQueue: nil)
         if let reported = message.tasks, message.id == root.id {
             let ids = Set(reported.values)
             if let other = tasks.first(where: { !ids.contains($0.id) }) { return "has the unexpected task \(other.id)" }
@@ -65,8 +65,9 @@ struct TopicChecker {
         } else if hasAllRecords {
             let versions = tasks.map { ($0.spec.workflow?.ref ?? "", SubmittedTopics.subscriptionVersion(of: $0.spec)) }
             let problem = submissions.topics.fanOutProblem(
-                of: topic, Dictionary(versions, uniquingKeysWith: { first, _ in first }), from: message.sentAt,
-                to: submissions.topics.firstSeenTime(root.id) ?? world.now, exemptUntil: exemptUntil)
+                ofTopic: topic, subscriptionVersions: Dictionary(versions, uniquingKeysWith: { first, _ in first }),
+                from: message.sentAt,
+                to: submissions.topics.firstSeenTime(of: root.id) ?? world.now, exemptUntil: exemptUntil)
             if let problem { return problem }
         }
         for task in tasks {

@@ -11,8 +11,8 @@ import ApusViews
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class WorkerOrderChecker: @unchecked Sendable {
-    /// How long an older task may be passed over. A task is chosen before its lease is committed, from load information
-    /// that is older still.
+    /// How long an older task may stay ready while workers receive newer tasks. Some delay is unavoidable, because a
+    /// task is chosen from slightly stale load information and its lease must then be committed.
     private static let maxReadyTime = Duration.seconds(5)
     /// Tasks submitted within this interval of each other have no defined order.
     private static let tolerance = Duration.seconds(1)
@@ -29,8 +29,9 @@ final class WorkerOrderChecker: @unchecked Sendable {
         world = groundTruth.world
     }
 
-    /// Checks a worker's run just after it has started. Must be called from outside any node's process.
-    func checkStart(of index: Int) -> Violation? {
+    /// Checks that no older task with the same priority, queue and fairness key has long been ready when a worker
+    /// starts a task. Must be called from outside any node's process.
+    func checkNoOlderTaskWasSkipped(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
         let since = world.now - Self.maxReadyTime
         guard run.token.run == 1, run.token.attempt == 1, let known = submissions[run.task],
@@ -69,7 +70,7 @@ final class WorkerOrderChecker: @unchecked Sendable {
     }
 
     private func hasNoLimits(_ spec: TaskSpec, in view: View) -> Bool {
-        let queue = view.settings.queue(spec.queue)
+        let queue = view.settings.queueSettings(named: spec.queue)
         return !queue.isPaused && queue.rate == nil && queue.concurrency == nil
             && view.settings.typeSettings(named: spec.type) == TypeSettings(name: spec.type)
     }

@@ -31,9 +31,9 @@ struct WorkflowChecker {
         var bound: [String: TaskID] = [:]
         for id in records.keys.sorted() {
             if let record = records[id], record.spec.isWorkflow, let key = record.spec.idempotency?.key {
-                let since = [id, bound[key]].lazy.compactMap { $0.flatMap(submissions.sendTime) }.first
-                if let first = bound[key], !inspector.isKeyExempt(first, since: since),
-                    !inspector.isKeyExempt(id, since: since)
+                let since = [id, bound[key]].lazy.compactMap { $0.flatMap(submissions.firstSendTime) }.first
+                if let first = bound[key], !inspector.isIdempotencyKeyExempt(of: first, sentAt: since),
+                    !inspector.isIdempotencyKeyExempt(of: id, sentAt: since)
                 {
                     return Violation(
                         .keyTwice, "the workflows \(first) and \(id) were accepted under one key", at: world.now)
@@ -44,7 +44,7 @@ struct WorkflowChecker {
             members[part.workflow, default: []].append(record)
         }
         for id in submissions.workflows.accepted {
-            guard let known = submissions.workflows[id], !inspector.isExemptFromChecks(id, since: known.sentAt) else {
+            guard let known = submissions.workflows[id], !inspector.isExemptFromChecks(id, sentAt: known.sentAt) else {
                 continue
             }
             guard let root = records[id] else {
@@ -52,8 +52,8 @@ struct WorkflowChecker {
                 return Violation(.lost, "the workflow \(id) was accepted, but no longer exists", at: world.now)
             }
             // After a bulk retry or purge of dead letters, the steps no longer show why the workflow ended as it did.
-            if submissions.lastBulkRetry != nil || submissions.isBulkPurgeRequested(nil) { continue }
-            if let problem = workflowProblem(of: root, members[id] ?? [], known) {
+            if submissions.lastBulkRetry != nil || submissions.isBulkPurgeRequested(forQueue: nil) { continue }
+            if let problem = workflowProblem(of: root, members: members[id] ?? [], submission: known) {
                 return Violation(.falseWorkflow, "the workflow \(id), \(root.status.name), \(problem)", at: world.now)
             }
         }
@@ -66,13 +66,13 @@ struct WorkflowChecker {
     }
 
     private func workflowProblem(
-        of root: TaskRecord, _ members: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow
+        of root: TaskRecord, members: [TaskRecord], submission known: SubmittedWorkflows.KnownWorkflow
     ) -> String? {
         let steps = members.filter { $0.spec.workflow?.isStep == true }
-        if let problem = unexpectedStepProblem(steps, known) { return problem }
+        if let problem = unexpectedStepProblem(in: steps, submission: known) { return problem }
         // With short retention, any step may have been evicted by now.
         if world.settings.hasShortRetention, isInRegistry(root.id) { return nil }
-        if let missing = missingStepProblem(of: root.id, steps, known) {
+        if let missing = missingStepProblem(of: root.id, steps: steps, submission: known) {
             // The ledger keeps all steps until the registry has the whole workflow, and then evicts the oldest steps
             // first.
             return isInRegistry(root.id) ? nil : missing
@@ -82,15 +82,21 @@ struct WorkflowChecker {
             return "has steps that are \(steps.map(\.status.name))"
         }
         if root.status == .cancelled, !known.isCancelRequested { return "was cancelled without a request" }
-        return compensationProblem(steps, members, isComplete) ?? callbackProblem(members, isComplete, known)
-            ?? dependencyOrderProblem(steps)
+        return compensationProblem(steps: steps, members: members, allStepsCompleted: isComplete) ?? callbackProblem(
+            members: members, allStepsCompleted: isComplete, submission: known)
+            ?? dependencyOrderProblem(in: steps)
     }
 
-    /// Returns a problem if a step was never submitted or added, or exists twice.
-    private func unexpectedStepProblem(_ steps: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow) -> String? {
+    /// Returns a problem if the workflow has a step that no client or handler requested, or has the same step twice.
+    /// Otherwise returns nil.
+    private func unexpectedStepProblem(in steps: [TaskRecord], submission known: SubmittedWorkflows.KnownWorkflow)
+        -> String?
+    {
         // Derive the refs from the submission, because a step that added other steps may be evicted before them.
         let addable = known.addable.union(
-            known.draft.steps.flatMap { Self.refsIncludingDescendants(from: $0.ref, HandlerScript($0.spec.payload)) })
+            known.draft.steps.flatMap {
+                Self.stepRefsIncludingDescendants(of: $0.ref, script: HandlerScript($0.spec.payload))
+            })
         var refs: Set<String> = []
         for step in steps {
             let ref = step.spec.workflow?.ref ?? ""
@@ -100,9 +106,10 @@ struct WorkflowChecker {
         return nil
     }
 
-    /// Returns a problem if a step is missing that was acknowledged, or that a completed step has added.
+    /// Returns a problem if the workflow lacks a step that was acknowledged to a client or added by a completed step.
+    /// Otherwise returns nil.
     private func missingStepProblem(
-        of root: TaskID, _ steps: [TaskRecord], _ known: SubmittedWorkflows.KnownWorkflow
+        of root: TaskID, steps: [TaskRecord], submission known: SubmittedWorkflows.KnownWorkflow
     ) -> String? {
         let ids = Dictionary(
             steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
@@ -120,18 +127,23 @@ struct WorkflowChecker {
         return nil
     }
 
-    /// Returns the step's ref, followed by the refs of all steps that it adds directly or indirectly.
-    private static func refsIncludingDescendants(from ref: String, _ script: HandlerScript?) -> [String] {
+    /// Returns the name (`ref`) of a step, followed by the names of all steps that its script adds directly or
+    /// indirectly.
+    private static func stepRefsIncludingDescendants(of ref: String, script: HandlerScript?) -> [String] {
         guard let script else { return [ref] }
         return [ref]
-            + zip(script.childRefs(of: ref), script.childScripts).flatMap { refsIncludingDescendants(from: $0, $1) }
+            + zip(script.childRefs(of: ref), script.childScripts).flatMap {
+                stepRefsIncludingDescendants(of: $0, script: $1)
+            }
     }
 
     private static func childRefs(of step: TaskRecord) -> [String] {
         HandlerScript(step.spec.payload)?.childRefs(of: step.spec.workflow?.ref ?? "") ?? []
     }
 
-    private func compensationProblem(_ steps: [TaskRecord], _ members: [TaskRecord], _ isComplete: Bool) -> String? {
+    private func compensationProblem(steps: [TaskRecord], members: [TaskRecord], allStepsCompleted isComplete: Bool)
+        -> String?
+    {
         func finishedBefore(_ a: TaskRecord, _ b: TaskRecord) -> Bool {
             (a.finishedAt?.milliseconds ?? 0, a.id) < (b.finishedAt?.milliseconds ?? 0, b.id)
         }
@@ -163,7 +175,7 @@ struct WorkflowChecker {
     }
 
     private func callbackProblem(
-        _ members: [TaskRecord], _ isComplete: Bool, _ known: SubmittedWorkflows.KnownWorkflow
+        members: [TaskRecord], allStepsCompleted isComplete: Bool, submission known: SubmittedWorkflows.KnownWorkflow
     ) -> String? {
         var made: [UInt8] = []
         for member in members {
@@ -174,8 +186,8 @@ struct WorkflowChecker {
         return made.sorted() == wanted.sorted() ? nil : "created the callbacks \(made), expected \(wanted)"
     }
 
-    /// Returns a problem if a step started before its dependencies had completed.
-    private func dependencyOrderProblem(_ steps: [TaskRecord]) -> String? {
+    /// Returns a problem if a step started before its dependencies had completed. Otherwise returns nil.
+    private func dependencyOrderProblem(in steps: [TaskRecord]) -> String? {
         for step in steps where step.spec.dependencies.onFailure == .cancel {
             guard let began = world.observations.runs(of: step.id).first?.began else { continue }
             for parent in step.spec.dependencies.parents {

@@ -108,7 +108,8 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .refusing: 6
         case .killAll, .blackout, .rollingRestart, .leave, .join, .diskLoss, .tornTail, .dropping, .reset, .foreignNode:
             5
-        // These kinds use a separate random generator, so that they do not change the other faults of a seed.
+        // These kinds have no weight because `drawRareFaults` draws them from a separate random generator, which leaves
+        // the other faults of a seed unchanged.
         case .machineReplacement, .redisFlushWithNewNode, .intruder: 0
         case .sleep, .bitFlip, .bitRot, .slowDisk, .fullDisk, .diskError, .flapping, .delaying: 4
         case .duplicating, .reordering, .clockJump, .clockDrift: 3
@@ -169,7 +170,8 @@ package enum FaultKind: String, CaseIterable, Sendable {
 
 /// One temporary fault in a run. Faults are independent of each other, so the shrinker can remove any of them.
 package struct Fault: Hashable, Sendable {
-    /// An event that a fault waits for, from its scheduled time on, before it is injected.
+    /// An event that a fault can wait for. Such a fault is injected at the first matching event after its scheduled
+    /// time.
     package enum Trigger: String, CaseIterable, Sendable {
         case none
         /// A node has acknowledged a submission to a client.

@@ -2,7 +2,7 @@ import ApusPrimitives
 
 /// Faults that affect Redis.
 extension FaultInjector {
-    func injectRedisFault(_ fault: Fault, _ victim: Int, for length: Duration) {
+    func injectRedisFault(_ fault: Fault, targetNode victim: Int, for duration: Duration) {
         guard let redis = world.redis else { return }
         switch fault.kind {
         case .redisFlush:
@@ -12,21 +12,21 @@ extension FaultInjector {
             redisOutages += 1
             if fault.kind == .redisEmpty { isRedisEmptied = true }
             redis.stop()
-            scheduleUnlessHealed(after: length) { [self] in
+            scheduleUnlessHealed(after: duration) { [self] in
                 redisOutages -= 1
                 if redisOutages == 0 { startRedis() }
             }
         case .redisReplica, .redisFull:
             let condition: VirtualRedis.Condition = fault.kind == .redisReplica ? .replica : .full
             redis.condition = condition
-            scheduleUnlessHealed(after: length) { if redis.condition == condition { redis.condition = .healthy } }
+            scheduleUnlessHealed(after: duration) { if redis.condition == condition { redis.condition = .healthy } }
         case .redisEvicting: redis.evictRandomResults()
         case .redisSlow:
             redis.latency = .milliseconds(Int64(fault.amount))
-            scheduleUnlessHealed(after: length) { [self] in redis.latency = redisLatency }
+            scheduleUnlessHealed(after: duration) { [self] in redis.latency = redisLatency }
         default:
             redis.setReachable(false, from: victim)
-            scheduleUnlessHealed(after: length) { redis.setReachable(true, from: victim) }
+            scheduleUnlessHealed(after: duration) { redis.setReachable(true, from: victim) }
         }
     }
 
@@ -37,8 +37,8 @@ extension FaultInjector {
         isRedisEmptied = false
     }
 
-    /// Flushes Redis and starts a new node at the same moment. Requires a fault-free cluster, so that the running nodes
-    /// notice the flush before the new node may found a cluster.
+    /// Flushes Redis and starts a new node at the same moment. Skipped unless the cluster is free of faults, because
+    /// the running nodes must notice the flush before the new node can create a second cluster.
     func flushRedisAndAddNode() {
         trackNewNodes()
         guard let redis = world.redis, redis.isUp, redis.condition == .healthy, redis.latency == redisLatency,

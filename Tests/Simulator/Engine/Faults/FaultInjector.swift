@@ -14,12 +14,12 @@ final class FaultInjector: @unchecked Sendable {
     let eventLog: EventLog
     var random: SeededGenerator
     private(set) var isHealed = false
-    /// The number of injected faults of each kind. `weakenedCounts` has the number of faults that were skipped or
-    /// weakened.
+    /// The number of injected faults of each kind. Faults that were skipped or made less severe are also counted in
+    /// `weakenedCounts`.
     private(set) var injectedCounts: [FaultKind: Int] = [:]
     var weakenedCounts: [FaultKind: Int] = [:]
     private var armed: [Fault] = []
-    /// For each node, the number of active faults that keep the node down. `pauseCounts` has the same for pauses.
+    /// The number of active faults that keep each node down, by node index.
     private var downCounts: [Int]
     private var pauseCounts: [Int]
     private var networkFaults: NetworkFaults
@@ -56,10 +56,10 @@ final class FaultInjector: @unchecked Sendable {
             world.schedule(after: .milliseconds(Int64(fault.at))) { [self] in
                 guard !isHealed else { return }
                 if fault.trigger == .none {
-                    inject(fault, fault.node)
+                    inject(fault, onNode: fault.node)
                 } else {
                     armed.append(fault)
-                    watchViewInstalls()
+                    updateViewInstallHook()
                 }
             }
         }
@@ -67,18 +67,18 @@ final class FaultInjector: @unchecked Sendable {
 
     // MARK: Triggers
 
-    func handleTrigger(_ trigger: Fault.Trigger, at node: Int) {
+    func injectFault(waitingFor trigger: Fault.Trigger, onNode node: Int) {
         guard let index = armed.firstIndex(where: { $0.trigger == trigger }), !isHealed else { return }
         let fault = armed.remove(at: index)
-        watchViewInstalls()
+        updateViewInstallHook()
         world.schedule(after: .microseconds(Int64(fault.delay))) { [self] in
-            if !isHealed { inject(fault, fault.targetsFixedNode ? fault.node : node) }
+            if !isHealed { inject(fault, onNode: fault.targetsFixedNode ? fault.node : node) }
         }
     }
 
-    /// Installs or removes the hook that detects new views. The hook exists only while a fault waits for a view,
-    /// because it inspects all nodes after every event.
-    private func watchViewInstalls() {
+    /// Installs or removes the hook that detects new views. The hook is installed only while a fault waits for the
+    /// `installed` trigger, because the hook inspects all nodes after every event.
+    private func updateViewInstallHook() {
         guard armed.contains(where: { $0.trigger == .installed }) else {
             world.afterEvent = nil
             return
@@ -89,36 +89,36 @@ final class FaultInjector: @unchecked Sendable {
             for node in world.nodes where node.index < seen.count {
                 let number = node.inspect { $0.view?.number ?? 0 } ?? 0
                 defer { seen[node.index] = max(number, seen[node.index]) }
-                if number > seen[node.index] { handleTrigger(.installed, at: node.index) }
+                if number > seen[node.index] { injectFault(waitingFor: .installed, onNode: node.index) }
             }
         }
     }
 
     // MARK: Injection
 
-    private func inject(_ fault: Fault, _ victim: Int) {
+    private func inject(_ fault: Fault, onNode victim: Int) {
         guard world.now >= quietUntil else { return weakenedCounts[fault.kind, default: 0] += 1 }
         let node = world.nodes[victim]
         let length = Duration.milliseconds(Int64(fault.length))
-        // Record the connectivity that held until now.
+        // Let the checkers sample the connectivity before the fault changes it.
         beforeConnectivityChange()
         // Update the ground truth first, because it determines how much damage the fault may do.
         if fault.kind.damagesDisks { beforeCrash() }
         injectedCounts[fault.kind, default: 0] += 1
         eventLog.record(world.now, "fault \(fault.description)" + (fault.trigger == .none ? "" : " (node \(victim))"))
         switch fault.kind {
-        case .crash: takeDown(victim, for: length, fault) { node.crash(.kill) }
-        case .powerLoss: takeDown(victim, for: length, fault) { self.cutPower(victim, fault) }
+        case .crash: takeNodeDown(victim, for: length, fault: fault) { node.crash(.kill) }
+        case .powerLoss: takeNodeDown(victim, for: length, fault: fault) { self.cutPower(toNode: victim, fault: fault) }
         case .tornTail:
-            takeDown(victim, for: length, fault) { self.cutPower(victim, fault) }
+            takeNodeDown(victim, for: length, fault: fault) { self.cutPower(toNode: victim, fault: fault) }
         case .killAll, .blackout:
             for other in world.nodes.indices {
                 let own = length * Int.random(in: 20...100, using: &random) / 100
-                takeDown(other, for: own, fault) {
+                takeNodeDown(other, for: own, fault: fault) {
                     if fault.kind == .killAll {
                         self.world.nodes[other].crash(.kill)
                     } else {
-                        self.cutPower(other, fault)
+                        self.cutPower(toNode: other, fault: fault)
                     }
                 }
             }
@@ -127,31 +127,33 @@ final class FaultInjector: @unchecked Sendable {
             for step in 0..<count {
                 scheduleUnlessHealed(after: length * step / count) { [self] in
                     let other = (victim + step) % count
-                    takeDown(other, for: length / (2 * count), fault) { self.world.nodes[other].crash(.kill) }
+                    takeNodeDown(other, for: length / (2 * count), fault: fault) {
+                        self.world.nodes[other].crash(.kill)
+                    }
                 }
             }
         case .pause, .sleep: pauseNode(victim, fault.kind == .pause ? .stopped : .asleep, for: length)
         case .leave: makeNodeLeave(victim, returnsAfter: fault.amount.isMultiple(of: 2) ? length : nil)
         case .join: addJoiningNode()
-        case .machineReplacement: replaceMachine(victim, for: length, fault)
+        case .machineReplacement: replaceMachine(ofNode: victim, for: length, fault: fault)
         case .redisFlushWithNewNode: flushRedisAndAddNode()
-        case .diskLoss: loseDisk(victim, for: length, fault)
-        case .bitFlip: flipBit(victim, for: length, fault)
-        case .bitRot: corruptResultFile(victim)
-        case .slowDisk, .fullDisk, .diskError: injectDiskFault(victim, for: length, fault)
+        case .diskLoss: wipeDisk(ofNode: victim, downtime: length, fault: fault)
+        case .bitFlip: flipJournalBit(onNode: victim, downtime: length, fault: fault)
+        case .bitRot: corruptResultFile(onNode: victim)
+        case .slowDisk, .fullDisk, .diskError: injectDiskFault(onNode: victim, for: length, fault: fault)
         case .split, .isolate, .oneWay, .cutLink, .flapping, .dropping, .delaying, .duplicating, .reordering, .reset,
             .refusing:
-            injectNetworkFault(fault, victim, for: length)
-        case .foreignNode: startForeignNode(victim, for: length, fault)
+            injectNetworkFault(fault, targetNode: victim, for: length)
+        case .foreignNode: startForeignNode(replacingNode: victim, for: length, fault: fault)
         case .intruder: world.nodes[fault.other].sendUnauthorizedLeave(to: node)
-        case .isolateThenRestartOthers: isolateThenRestartOthers(fault, victim, after: length)
+        case .isolateThenRestartOthers: isolateThenRestartOthers(fault, isolatedNode: victim, after: length)
         case .clockJump: node.clock.jumpWallClock(by: .seconds(Int64(fault.amount - 10_000)))
         case .clockDrift:
             let before = node.clock.drift
-            node.clock.setDrift(Int64(fault.amount - 10_000))
-            scheduleUnlessHealed(after: length) { node.clock.setDrift(before) }
+            node.clock.setDrift(partsPerMillion: Int64(fault.amount - 10_000))
+            scheduleUnlessHealed(after: length) { node.clock.setDrift(partsPerMillion: before) }
         case .redisDown, .redisEmpty, .redisSlow, .redisFlush, .redisCut, .redisReplica, .redisFull, .redisEvicting:
-            injectRedisFault(fault, victim, for: length)
+            injectRedisFault(fault, targetNode: victim, for: length)
         }
     }
 
@@ -162,30 +164,30 @@ final class FaultInjector: @unchecked Sendable {
 
     // MARK: Processes
 
-    func takeDown(_ node: Int, for length: Duration, _ fault: Fault, _ action: () -> Void) {
+    func takeNodeDown(_ node: Int, for length: Duration, fault: Fault, _ action: () -> Void) {
         trackNewNodes()
         // Inspect first, because this node may be the only one that knows which entries are committed.
         beforeCrash()
         downCounts[node] += 1
-        groundTruth.recordFaultStart([node])
+        groundTruth.recordFaultStart(onNodes: [node])
         action()
         scheduleUnlessHealed(after: length) { [self] in
-            groundTruth.recordFaultEnd([node])
+            groundTruth.recordFaultEnd(onNodes: [node])
             downCounts[node] -= 1
-            startIfAllowed(node)
+            startNodeIfAllowed(node)
         }
     }
 
     /// Kills a node, and starts a node of another cluster at its address. The foreign node has the name of a member of
     /// this cluster.
-    private func startForeignNode(_ victim: Int, for length: Duration, _ fault: Fault) {
+    private func startForeignNode(replacingNode victim: Int, for length: Duration, fault: Fault) {
         guard foreignNodes[victim] == nil else { return }
         // A node that has never seen a view would mistake the foreign node for a member of its own cluster.
         guard groundTruth.view != nil, groundTruth.allNodesKnowCluster else {
             return weakenedCounts[fault.kind, default: 0] += 1
         }
         let wasUp = world.nodes[victim].isUp
-        takeDown(victim, for: length, fault) { self.world.nodes[victim].crash(.kill) }
+        takeNodeDown(victim, for: length, fault: fault) { self.world.nodes[victim].crash(.kill) }
         guard wasUp else { return }
         let foreignNode = world.addForeignNode(at: victim, named: world.nodes[fault.other].name)
         foreignNodes[victim] = foreignNode
@@ -194,47 +196,50 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    private func startIfAllowed(_ node: Int) {
+    private func startNodeIfAllowed(_ node: Int) {
         trackNewNodes()
         guard downCounts[node] == 0, !groundTruth.machines[node].isOutOfService, case .down = world.nodes[node].state
         else { return }
         startNode(node)
     }
 
-    /// Kills or pauses a node, starts a new machine with the same node name, and later brings the old node back. The
-    /// `stopped-itself` invariant detects if the wrong one of the two exits.
-    private func replaceMachine(_ victim: Int, for length: Duration, _ fault: Fault) {
+    /// Kills or pauses a node, starts a new machine with the same node name, and later brings the old node back. One of
+    /// the two nodes must then exit, and the `stopped-itself` invariant is violated if the wrong one does.
+    private func replaceMachine(ofNode victim: Int, for length: Duration, fault: Fault) {
         trackNewNodes()
         let node = world.nodes[victim]
-        guard mayDestroyDisk(victim), groundTruth.isClusterRegistered, groundTruth.hasNoActiveFault, node.isUp,
+        guard isSafeToDestroyDisk(ofNode: victim), groundTruth.isClusterRegistered, groundTruth.hasNoActiveFault,
+            node.isUp,
             !node.isPaused,
-            !groundTruth.machines[victim].isOutOfService, world.nodes.count < 8, areAllTypesServed(without: victim),
-            // A node that has never been a member would return as the later start, and would keep the name.
+            !groundTruth.machines[victim].isOutOfService, world.nodes.count < 8,
+            canRunAllTaskTypes(withoutNode: victim),
+            // Skip a node that has never been a member. On its return it would count as the newer of the two nodes, and
+            // would keep the name.
             node.inspect({ $0.view != nil }) == true
         else { return weakenedCounts[fault.kind, default: 0] += 1 }
-        groundTruth.recordFaultStart([victim])
+        groundTruth.recordFaultStart(onNodes: [victim])
         let isOff = fault.amount.isMultiple(of: 2)
         isOff ? node.crash(.kill) : node.pause(.stopped)
-        groundTruth.recordReplacement(of: victim)
+        groundTruth.recordReplacement(ofNode: victim)
         let others = world.nodes.map(\.index).filter { !groundTruth.machines[$0].isOutOfService }
         let successor = world.addNode(seeds: Array(others.prefix(3)), named: node.name)
         trackNewNodes()
         world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 1...900)))) { [self] in
-            startIfAllowed(successor.index)
+            startNodeIfAllowed(successor.index)
         }
         scheduleUnlessHealed(after: length) { [self] in
-            groundTruth.recordFaultEnd([victim])
+            groundTruth.recordFaultEnd(onNodes: [victim])
             eventLog.record(world.now, "node \(victim) returns after being replaced")
             isOff ? node.start() : node.resume()
         }
     }
 
-    /// Returns whether the node would found a second cluster if it started now, in which case the simulated operator
-    /// waits. This happens if the node's disk is empty, Redis has lost its data, and no member is reachable.
+    /// Returns whether the node would create a second cluster if it started now, in which case its start is postponed.
+    /// This happens if the node's disk is empty, Redis has lost its data, and no member is reachable.
     ///
-    /// The operator also waits if the node has an empty disk and no reachable registry while a foreign node runs at
-    /// another member's address.
-    private func wouldFoundSecondCluster(_ node: Int) -> Bool {
+    /// Also returns true if the node has an empty disk and no reachable registry while a node of another cluster runs
+    /// at a member's address.
+    private func wouldCreateSecondCluster(ifStarting node: Int) -> Bool {
         let isNamed = world.redis.map { $0.isUp && $0.isReachable(from: node) } ?? false
         if !isNamed, world.nodes[node].disk.files.isEmpty, foreignNodes.keys.contains(where: { $0 != node }) {
             return true
@@ -251,8 +256,8 @@ final class FaultInjector: @unchecked Sendable {
     }
 
     private func startNode(_ node: Int) {
-        guard !wouldFoundSecondCluster(node) else {
-            world.schedule(after: .seconds(1)) { [self] in startIfAllowed(node) }
+        guard !wouldCreateSecondCluster(ifStarting: node) else {
+            world.schedule(after: .seconds(1)) { [self] in startNodeIfAllowed(node) }
             return
         }
         pauseCounts[node] = 0
@@ -260,12 +265,13 @@ final class FaultInjector: @unchecked Sendable {
         if world.nodes[node].disk.files.isEmpty { correctClock(of: world.nodes[node]) }
         world.nodes[node].start()
         eventLog.record(world.now, "node \(node) starts")
-        handleTrigger(.started, at: node)
+        injectFault(waitingFor: .started, onNode: node)
     }
 
-    /// Moves a wall clock that is behind forward to the true time. A node with an empty disk derives its generation
-    /// from its clock. With a slow clock, the node would return as an earlier generation, which its peers reject until
-    /// that time has passed.
+    /// Moves the node's wall clock forward to the true time if the clock is behind.
+    ///
+    /// A node with an empty disk derives its generation number from its wall clock. If the clock is behind, the number
+    /// may be lower than before the restart, and peers reject the node until its clock catches up.
     private func correctClock(of node: SimulatedNode) {
         let wall = Int64(clamping: node.clock.microsecondsSince1970)
         let correct = VirtualClock.epoch + world.now.nanoseconds / 1000
@@ -275,10 +281,10 @@ final class FaultInjector: @unchecked Sendable {
     private func pauseNode(_ victim: Int, _ kind: PauseKind, for length: Duration) {
         trackNewNodes()
         pauseCounts[victim] += 1
-        groundTruth.recordFaultStart([victim])
+        groundTruth.recordFaultStart(onNodes: [victim])
         world.nodes[victim].pause(kind)
         scheduleUnlessHealed(after: length) { [self] in
-            groundTruth.recordFaultEnd([victim])
+            groundTruth.recordFaultEnd(onNodes: [victim])
             // A restart in the meantime resets the count, because the new process was never paused.
             pauseCounts[victim] = max(0, pauseCounts[victim] - 1)
             guard pauseCounts[victim] == 0 else { return }
@@ -290,11 +296,11 @@ final class FaultInjector: @unchecked Sendable {
     private func makeNodeLeave(_ victim: Int, returnsAfter length: Duration?) {
         trackNewNodes()
         guard !groundTruth.machines[victim].isReplaced else { return weakenedCounts[.leave, default: 0] += 1 }
-        guard length != nil || plan.hasRedis || groundTruth.view != nil || canFoundCluster(without: victim) else {
+        guard length != nil || plan.hasRedis || groundTruth.view != nil || canFormCluster(withoutNode: victim) else {
             weakenedCounts[.leave, default: 0] += 1
             return
         }
-        guard length != nil || areAllTypesServed(without: victim) else {
+        guard length != nil || canRunAllTaskTypes(withoutNode: victim) else {
             weakenedCounts[.leave, default: 0] += 1
             return
         }
@@ -303,20 +309,20 @@ final class FaultInjector: @unchecked Sendable {
         guard let length else { return }
         scheduleUnlessHealed(after: length) { [self] in
             groundTruth.machines[victim].isOutOfService = groundTruth.machines[victim].isReplaced
-            startIfAllowed(victim)
+            startNodeIfAllowed(victim)
         }
     }
 
-    /// Returns whether a cluster without a registry can still form without `victim`. The first seed founds the cluster
-    /// once a majority of the seeds is running.
-    private func canFoundCluster(without victim: Int) -> Bool {
+    /// Returns whether a cluster without a registry can still form without the node `victim`. Formation needs the first
+    /// seed node and a majority of all seed nodes.
+    private func canFormCluster(withoutNode victim: Int) -> Bool {
         let seeds = 0..<min(3, plan.nodes)
         let left = seeds.filter { $0 != victim && !groundTruth.machines[$0].isOutOfService }
         return left.contains(0) && left.count > seeds.count / 2
     }
 
     /// Returns whether a node other than `victim` remains that can run every task type.
-    private func areAllTypesServed(without victim: Int) -> Bool {
+    private func canRunAllTaskTypes(withoutNode victim: Int) -> Bool {
         world.settings.nodeWithoutRareType == nil
             || world.nodes.contains { other in
                 other.index != victim && other.index != world.settings.nodeWithoutRareType
@@ -343,20 +349,20 @@ final class FaultInjector: @unchecked Sendable {
         networkFaults.setNodeCount(world.nodes.count)
     }
 
-    /// Returns the delay between the start of a poison task and the crash. The crash may come before or after the start
-    /// is on disk. The delay is the same for every attempt of the task.
+    /// Returns the delay between the start of a poison task and the crash that it causes. The delay is the same for
+    /// every attempt of the task, and may be shorter or longer than the time needed to write the start to disk.
     func poisonTaskCrashDelay(of id: TaskID) -> Duration {
         var random = SeededGenerator(seed: plan.seed, for: "poison \(id)")
         return .microseconds(Int64(random.drawLogUniform(in: 1...3000)))
     }
 
     /// Crashes the node that is running a poison task, and restarts the node after a random delay.
-    func crashByPoisonTask(_ node: Int) {
+    func crashNodeRunningPoisonTask(_ node: Int) {
         guard !isHealed else { return }
         let fault = Fault(number: -1, kind: .crash, at: 0, length: 0, node: node, other: 0, side: 0, amount: 0)
         let length = Duration.milliseconds(Int64(random.drawLogUniform(in: 200...3000)))
         eventLog.record(world.now, "a poison task crashes node \(node)")
-        takeDown(node, for: length, fault) { world.nodes[node].crash(.kill) }
+        takeNodeDown(node, for: length, fault: fault) { world.nodes[node].crash(.kill) }
     }
 
     /// Restarts nodes that exited by themselves, as a process supervisor would. Called every 500 ms.
@@ -381,64 +387,64 @@ final class FaultInjector: @unchecked Sendable {
             case .neverStarted, .crashed:
                 break
             case .ended(let reason):
-                if reason.contains("was replaced"), groundTruth.transferNodeName(of: node.index) { continue }
+                if reason.contains("was replaced"), groundTruth.tryTransferNodeName(fromNode: node.index) { continue }
                 if reason != SimulatedNode.requestedLeaveReason, !groundTruth.mayExitOnDiskFault(node.index) {
                     return Violation(.stoppedItself, "node \(node.index): \(reason)", at: world.now)
                 }
             case .refused(let reason):
                 eventLog.record(world.now, "node \(node.index) fails to start: \(reason)")
                 if groundTruth.machines[node.index].hasCorruptJournal {
-                    repairJournal(node)
+                    repairJournal(of: node)
                 } else if !groundTruth.mayExitOnDiskFault(node.index) {
                     return Violation(.refusedToStart, "node \(node.index): \(reason)", at: world.now)
                 }
             }
-            startIfAllowed(node.index)
+            startNodeIfAllowed(node.index)
         }
         return nil
     }
 
     // MARK: Network
 
-    private func injectNetworkFault(_ fault: Fault, _ victim: Int, for length: Duration) {
+    private func injectNetworkFault(_ fault: Fault, targetNode victim: Int, for length: Duration) {
         trackNewNodes()
         if fault.kind == .reset {
-            groundTruth.recordFaultStart([victim, fault.other])
-            groundTruth.recordFaultEnd([victim, fault.other])
+            groundTruth.recordFaultStart(onNodes: [victim, fault.other])
+            groundTruth.recordFaultEnd(onNodes: [victim, fault.other])
             return world.network.resetConnections(between: victim, and: fault.other)
         }
         let effect = NetworkFaults.Effect(fault, victim: victim, nodes: world.nodes.count)
-        groundTruth.recordFaultStart(effect.nodes)
+        groundTruth.recordFaultStart(onNodes: effect.nodes)
         if fault.kind == .refusing {
             groundTruth.firewallRejectsUntil = max(groundTruth.firewallRejectsUntil ?? .zero, world.now + length)
         }
         let number = networkFaults.add(effect)
-        if fault.kind == .flapping { scheduleFlapping(number, until: world.now + length) }
+        if fault.kind == .flapping { scheduleFlapping(ofEffectNumber: number, until: world.now + length) }
         let touched = effect.nodes
         scheduleUnlessHealed(after: length) { [self] in
-            networkFaults.removeEffect(number)
-            groundTruth.recordFaultEnd(touched)
+            networkFaults.removeEffect(number: number)
+            groundTruth.recordFaultEnd(onNodes: touched)
         }
     }
 
     /// Isolates a node, and restarts other nodes just before the isolation ends. The first peers that the node reaches
     /// may then know less about recent events than they did before their restart.
-    private func isolateThenRestartOthers(_ fault: Fault, _ victim: Int, after length: Duration) {
-        injectNetworkFault(fault, victim, for: length)
+    private func isolateThenRestartOthers(_ fault: Fault, isolatedNode victim: Int, after length: Duration) {
+        injectNetworkFault(fault, targetNode: victim, for: length)
         let last = Duration.milliseconds(Int64(min(fault.length, random.drawLogUniform(in: 100...2000))))
         for other in world.nodes.indices where other != victim && fault.restartedNodes?.contains(other) ?? true {
             let late = Duration.milliseconds(Int64(random.drawLogUniform(in: 1...300) - 1))
             scheduleUnlessHealed(after: length - last) { [self] in
-                takeDown(other, for: last + late, fault) { world.nodes[other].crash(.kill) }
+                takeNodeDown(other, for: last + late, fault: fault) { world.nodes[other].crash(.kill) }
             }
         }
     }
 
-    private func scheduleFlapping(_ number: Int, until end: Instant) {
+    private func scheduleFlapping(ofEffectNumber number: Int, until end: Instant) {
         scheduleUnlessHealed(after: .milliseconds(Int64(random.drawLogUniform(in: 100...3000)))) { [self] in
             guard world.now < end else { return }
-            networkFaults.toggleEffect(number)
-            scheduleFlapping(number, until: end)
+            networkFaults.toggleEffect(number: number)
+            scheduleFlapping(ofEffectNumber: number, until: end)
         }
     }
 
@@ -466,7 +472,7 @@ final class FaultInjector: @unchecked Sendable {
             let index = node.index
             let machine = groundTruth.machines[index]
             if machine.activeFaults > 0 {
-                groundTruth.recordFaultEnd(Array(repeating: index, count: machine.activeFaults))
+                groundTruth.recordFaultEnd(onNodes: Array(repeating: index, count: machine.activeFaults))
             }
             if machine.activeDiskFaults > 0 { groundTruth.machines[index].lastDiskFaultEnd = world.now }
             groundTruth.machines[index].activeDiskFaults = 0
@@ -479,10 +485,10 @@ final class FaultInjector: @unchecked Sendable {
                 (view.ledgers.flatMap(\.replicas) + view.voters).contains { $0.name == node.name }
             }
             if machine.isReplaced { continue }
-            if isCountedOn == true || !areAllTypesServed(without: index) {
+            if isCountedOn == true || !canRunAllTaskTypes(withoutNode: index) {
                 groundTruth.machines[index].isOutOfService = false
             }
-            startIfAllowed(index)
+            startNodeIfAllowed(index)
         }
     }
 }

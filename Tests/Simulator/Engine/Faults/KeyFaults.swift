@@ -24,9 +24,10 @@ final class KeyFaults: @unchecked Sendable {
     init(_ world: World, eventLog: EventLog) {
         self.world = world
         self.eventLog = eventLog
-        random = world.makeGenerator("locksmith")
+        random = world.makeRandomGenerator(label: "locksmith")
         world.network.tap = { [unowned self] bytes, from, to in
-            // Replace recorded datagrams rarely, because old datagrams mention generations that have ended.
+            // Replace recorded datagrams only rarely, because old datagrams are the most useful to replay: they mention
+            // processes that have since exited.
             if recorded.count < Self.recordedDatagrams {
                 if random.drawBool(percent: 10) { recorded.append((bytes, from, to)) }
             } else if random.drawBool(percent: 1) {
@@ -37,7 +38,7 @@ final class KeyFaults: @unchecked Sendable {
 
     /// Replays and forges one datagram each, sometimes advances the key rotation, and checks that no node has accepted
     /// a forgery. Called several times per second.
-    func injectAndCheck() -> Violation? {
+    func injectDatagramsAndCheckForgeries() -> Violation? {
         replayDatagram()
         forgeJoinMessage()
         if random.drawBool(percent: 10) { advanceKeyRotation() }
@@ -59,7 +60,7 @@ final class KeyFaults: @unchecked Sendable {
         case 1: datagram.bytes[offset] ^= 1 << UInt8.random(in: 0..<8, using: &random)
         default: break
         }
-        world.network.injectSpoofedDatagram(datagram.bytes, from: datagram.from, at: datagram.to)
+        world.network.injectSpoofedDatagram(datagram.bytes, fromNode: datagram.from, toNode: datagram.to)
     }
 
     /// Sends a forged join message, either as plain text or behind the header of a recorded encrypted datagram.
@@ -72,7 +73,7 @@ final class KeyFaults: @unchecked Sendable {
             sender: id, load: LoadDigest(), viewNumber: 0, body: .join, rumors: [.alive(id, Incarnation(0), profile)])
         let beginning = random.drawBool(percent: 50) ? Array(template.bytes.prefix(DatagramCipher.overheadBytes)) : []
         let bytes = beginning + GossipCodec(cluster: SimulatedNode.cluster).encode(join)
-        world.network.injectSpoofedDatagram(bytes, from: template.from, at: template.to)
+        world.network.injectSpoofedDatagram(bytes, fromNode: template.from, toNode: template.to)
     }
 
     /// Performs one step of the key rotation that the manual describes: add the new key to every node's file, then

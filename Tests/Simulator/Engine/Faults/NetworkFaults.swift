@@ -46,8 +46,10 @@ struct NetworkFaults {
             }
         }
 
-        fileprivate func isCut(_ from: Int, _ to: Int) -> Bool { isOn && !refuses && cuts(from, to) }
-        fileprivate func isRefused(_ from: Int, _ to: Int) -> Bool { isOn && refuses && cuts(from, to) }
+        fileprivate func dropsPackets(fromNode from: Int, toNode to: Int) -> Bool { isOn && !refuses && cuts(from, to) }
+        fileprivate func rejectsPackets(fromNode from: Int, toNode to: Int) -> Bool {
+            isOn && refuses && cuts(from, to)
+        }
         fileprivate func apply(to path: inout PathSettings) { if isOn { change(&path) } }
     }
 
@@ -78,12 +80,12 @@ struct NetworkFaults {
         return lastEffectNumber
     }
 
-    mutating func removeEffect(_ number: Int) {
+    mutating func removeEffect(number: Int) {
         effects.removeAll { $0.number == number }
         applyEffects()
     }
 
-    mutating func toggleEffect(_ number: Int) {
+    mutating func toggleEffect(number: Int) {
         guard let index = effects.firstIndex(where: { $0.number == number }) else { return }
         effects[index].effect.isOn.toggle()
         applyEffects()
@@ -95,12 +97,13 @@ struct NetworkFaults {
         beforeChange()
         for from in 0..<nodes {
             for to in 0..<nodes where from != to {
-                if effects.contains(where: { $0.effect.isCut(from, to) }) {
+                if effects.contains(where: { $0.effect.dropsPackets(fromNode: from, toNode: to) }) {
                     network.cutPath(from: from, to: to)
                 } else {
                     network.healPath(from: from, to: to)
                 }
-                network.setRefusing(effects.contains { $0.effect.isRefused(from, to) }, from: from, to: to)
+                network.setRefusing(
+                    effects.contains { $0.effect.rejectsPackets(fromNode: from, toNode: to) }, from: from, to: to)
                 var path = base
                 for (_, effect) in effects { effect.apply(to: &path) }
                 network.setPath(from: from, to: to, path)

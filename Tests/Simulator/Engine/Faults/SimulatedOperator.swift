@@ -16,7 +16,7 @@ final class SimulatedOperator: @unchecked Sendable {
     private let eventLog: EventLog
     /// The number of times that the operator ran `apus recover`.
     private(set) var recoveryCount = 0
-    /// The number of times that `apus recover --give-up` forced a view.
+    /// The number of times that `apus recover --give-up` forced the cluster into a new view.
     private(set) var giveUpCount = 0
 
     init(_ plan: SimulationPlan, world: World, groundTruth: GroundTruth, eventLog: EventLog) {
@@ -49,8 +49,8 @@ final class SimulatedOperator: @unchecked Sendable {
         }
     }
 
-    /// Simulates `apus recover --give-up` by an operator who does not wait for the nodes with the only replicas of a
-    /// ledger. Those nodes return later.
+    /// Simulates `apus recover --give-up`, which abandons the ledgers whose replicas are all on stopped nodes. The
+    /// stopped nodes return later.
     func giveUpUnavailableLedgers() {
         guard allowsDataLoss, let view = groundTruth.view else { return }
         func isRunning(_ replica: StoreHolder) -> Bool {
@@ -62,7 +62,7 @@ final class SimulatedOperator: @unchecked Sendable {
         else { return }
         // Assume that the node gives up every ledger it does not hold, because it may not know yet which peers are
         // running.
-        groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.isHeld(by: node.name) }.map(\.id))
+        groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.hasReplica(on: node.name) }.map(\.id))
         node.callService {
             await $0.admin.forceRecovery(abandoningLedgers: true)
         } _: { [self] outcome in

@@ -24,7 +24,7 @@ private struct ArchivedDocument: Decodable {
 extension ReportedOutcome {
     /// Parses a task's document from the registry. Returns nil if the document is invalid or the task is unfinished.
     init?(document: [UInt8]) {
-        // Dropped: the checker reports an invalid document as a violation.
+        // Dropped: the decoding error is safe to lose, because callers treat nil as an invalid document.
         guard let task = try? JSONDecoder().decode(ArchivedDocument.self, from: Data(document)),
             let status = TaskStatus(name: task.status), status.isFinal
         else { return nil }

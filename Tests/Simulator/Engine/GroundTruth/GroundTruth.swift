@@ -19,13 +19,14 @@ final class GroundTruth: @unchecked Sendable {
         /// The profile of the machine's latest process. Nil until the node is first inspected.
         var profile: MemberProfile?
         var identity: NodeID?
-        /// The view that the node had at the last inspection.
+        /// The view that the node had at the last inspection. Nil if no view was seen yet, or the node has lost its
+        /// disk since.
         var installedView: View?
         /// The time at which `installedView` was first seen on the node.
         var installedAt = Instant.zero
         /// The ledgers whose replicas on this machine may lack committed entries after a power loss.
         var damagedLedgers: Set<LedgerID> = []
-        /// The time at which the disk last lost data.
+        /// The time at which the disk last lost data. Nil if it never has.
         var lastLoss: Instant?
         /// Whether the node has left or was replaced, and must not be restarted for now.
         var isOutOfService = false
@@ -48,7 +49,7 @@ final class GroundTruth: @unchecked Sendable {
     private(set) var viewSince = Instant.zero
     /// The digest of each view, by view number.
     private var digests: [UInt64: UInt64] = [:]
-    /// The node generations that a view has removed.
+    /// The IDs of the members that a view change has removed from the cluster.
     private(set) var removedMembers: Set<NodeID> = []
     private(set) var viewCount = 0
     private var abandonedClusters: Set<ClusterID> = []
@@ -79,7 +80,8 @@ final class GroundTruth: @unchecked Sendable {
 
     func nodeIndex(named name: NodeName) -> Int? { names[name] }
 
-    /// Returns the index of the node that is the primary of the task's ledger in the newest view.
+    /// Returns the index of the node that is the primary of the task's ledger in the newest view, or nil if that view
+    /// has no such ledger.
     func ownerNodeIndex(of id: TaskID) -> Int? {
         (view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }?.primary.name).flatMap { names[$0] }
     }
@@ -87,24 +89,27 @@ final class GroundTruth: @unchecked Sendable {
     // MARK: Node names
 
     /// Records that another machine takes over this node's name.
-    func recordReplacement(of node: Int) {
-        recordStoreLoss(of: node, votes: true)
+    func recordReplacement(ofNode node: Int) {
+        recordStoreLoss(onNode: node, includingVoterState: true)
         machines[node].isOutOfService = true
         machines[node].replacedAt = world.now
     }
 
-    /// Records that a previously replaced machine has taken the node's name back. The transfer is invalid if the node
-    /// that loses the name was working the whole time.
+    /// Records that `node` loses its name to the machine that it had replaced earlier. The transfer is rejected if
+    /// `node` is the newer of the two and has been running without faults since the replacement.
     ///
-    /// - Returns: Whether the transfer is valid.
+    /// - Parameter successor: The machine that takes the name, or nil to use another running machine with the same
+    ///   name.
+    /// - Returns: Whether the transfer is valid and was recorded.
     @discardableResult
-    func transferNodeName(of node: Int, to successor: Int? = nil) -> Bool {
+    func tryTransferNodeName(fromNode node: Int, to successor: Int? = nil) -> Bool {
         let name = world.nodes[node].name
         let namesake = world.nodes.last { $0.name == name && $0.index != node && $0.isUp }
         guard let successor = successor ?? namesake?.index, let since = machines[successor].replacedAt else {
             return false
         }
-        // A machine that returns with an empty disk counts as a later start, and knows nothing of its earlier start.
+        // A machine that returns with an empty disk counts as the newer one, because it has no record of its earlier
+        // start.
         let isLater = successor > node || machines[successor].lastLoss.map { $0 > since } ?? false
         let wasAbsent =
             machines[node].isOutOfService || machines[node].installedView == nil
@@ -114,16 +119,16 @@ final class GroundTruth: @unchecked Sendable {
         names[name] = successor
         machines[successor].isOutOfService = false
         machines[successor].replacedAt = nil
-        recordReplacement(of: node)
+        recordReplacement(ofNode: node)
         return true
     }
 
-    private func updateNodeNames(in view: View) {
+    private func recordNodeNameTransfers(in view: View) {
         for member in view.members where self.view?.member(member.id) == nil {
             guard let holder = names[member.id.name], world.nodes[holder].peer != member.profile.peer,
                 let successor = world.nodes.first(where: { $0.peer == member.profile.peer })
             else { continue }
-            transferNodeName(of: holder, to: successor.index)
+            tryTransferNodeName(fromNode: holder, to: successor.index)
         }
     }
 
@@ -131,7 +136,7 @@ final class GroundTruth: @unchecked Sendable {
 
     /// Records a view that a node has installed.
     /// - Returns: A violation if another view had the same number, or the view has applied a settings change twice.
-    func recordView(_ view: View, at node: Int) -> Violation? {
+    func recordView(_ view: View, installedOnNode node: Int) -> Violation? {
         guard !abandonedClusters.contains(view.cluster) else { return nil }
         if let old = self.view, old.cluster != view.cluster, allowsDataLoss {
             // A new cluster was founded, because every disk that knew the old cluster was destroyed or appeared to be.
@@ -148,14 +153,14 @@ final class GroundTruth: @unchecked Sendable {
         }
         digests[view.number] = view.digest
         if let newest = self.view, newest.number >= view.number + Limits.forcedJump {
-            // Nodes that a forced view excluded have returned and continued without meeting the nodes of the forced
-            // view. The entries that both sides commit are merged when the sides meet (`ForcedViews`).
+            // The cluster is divided: nodes that a forced view excluded have returned and chosen a view of their own.
+            // The entries that the two sides commit are merged when the sides meet (`ForcedViews`).
             for ledger in newest.ledgers + view.ledgers { exemptFromChecks(ledger.id) }
             isDivided = true
         }
         guard view.number > self.view?.number ?? 0 else { return nil }
         viewCount += 1
-        updateNodeNames(in: view)
+        recordNodeNameTransfers(in: view)
         if let old = self.view {
             for member in old.members where view.member(member.id) == nil { removedMembers.insert(member.id) }
             // Between two inspections, a damaged replica may have become the primary and drained the ledger.
@@ -172,15 +177,15 @@ final class GroundTruth: @unchecked Sendable {
                 {
                     exemptFromChecks(ledger.id)
                 }
-                // A view forced by a minority may be based on an older view, and list replicas that the previous view
-                // had released. Entries committed without those replicas are offered to them later, and adopted.
+                // A forced view may be based on an outdated view, and may therefore list replicas that have missed
+                // committed entries. The cluster recovers those entries only later.
                 let isForced = view.number - old.number >= Limits.forcedJump
                 if isForced, !ledger.replicas.allSatisfy(before.replicas.contains) { exemptFromChecks(ledger.id) }
             }
         }
         self.view = view
         viewSince = world.now
-        exemptLostLedgers()
+        exemptLostLedgersFromChecks()
         let applied = view.settings.applied.map(\.id)
         guard Set(applied).count == applied.count else {
             return Violation(
@@ -189,11 +194,11 @@ final class GroundTruth: @unchecked Sendable {
         return nil
     }
 
-    /// Whether some nodes still use views from before a forced view.
+    /// Whether an operator has forced a view while some nodes still use an older view.
     private var isDivided = false
 
     /// Exempts all ledgers while a forced view divides the cluster, because the two sides commit different histories.
-    func exemptDivergedLedgers() {
+    func exemptDivergedLedgersFromChecks() {
         guard isDivided, let view else { return }
         let behind = world.nodes.compactMap { node in node.isUp ? machines[node.index].installedView : nil }
             .filter { $0.number + Limits.forcedJump <= view.number }
@@ -211,7 +216,7 @@ final class GroundTruth: @unchecked Sendable {
     }
 
     /// Returns the ledgers whose only intact replica is on this node.
-    func ledgersWithLastIntactReplica(at node: Int) -> [LedgerID] {
+    func ledgersWithLastIntactReplica(onNode node: Int) -> [LedgerID] {
         guard let view else { return [] }
         let name = world.nodes[node].name
         return view.ledgers.filter { ledger in
@@ -220,89 +225,94 @@ final class GroundTruth: @unchecked Sendable {
         }.map(\.id)
     }
 
-    /// Returns whether a majority of the voters would remain if this node lost its disk.
-    func hasQuorumWithout(_ node: Int) -> Bool {
+    /// Returns whether a majority of the voters would still know the newest view if this node lost its disk.
+    func hasQuorum(withoutNode node: Int) -> Bool {
         guard let view else { return false }
         let name = world.nodes[node].name
-        // The voters that chose the newest view may be the only nodes that know it, even if the view names other
-        // voters.
+        // Count only the voters that have installed the newest view, because the view may have been chosen by a
+        // different set of voters.
         let informed = view.voters.count { voter in
             voter.name != name && names[voter.name].flatMap { machines[$0].installedView?.number } ?? 0 >= view.number
         }
         guard informed >= view.majority else { return false }
         guard view.voters.contains(where: { $0.name == name }) else { return true }
-        if view.voters.count(where: { hasVote($0) && $0.name != name }) >= view.majority { return true }
+        if view.voters.count(where: { hasVoterStateOnDisk($0) && $0.name != name }) >= view.majority { return true }
         // In a two-node cluster, a node continues alone if it sees its peer exit. A node that returns later and finds
         // its peer's disk wiped cannot know what was decided with the old disk, so an operator must intervene.
         return false
     }
 
-    /// Returns whether, in a cluster without a registry, a majority of the seeds would still know the cluster if this
-    /// node lost its disk. Otherwise, the seeds would found a second cluster as on their first start, and only an
-    /// operator could choose between the two.
-    func seedsKnowCluster(without node: Int) -> Bool {
+    /// Returns whether a majority of the seed nodes would still know the cluster if this node lost its disk. If not,
+    /// the seeds would create a second cluster, and only an operator could choose between the two. Always true if the
+    /// cluster uses Redis.
+    func doesSeedMajorityKnowCluster(withoutNode node: Int) -> Bool {
         let seeds = min(3, world.settings.nodes)
         guard !world.settings.hasRedis, node < seeds else { return true }
         return (0..<seeds).count { $0 == node || machines[$0].installedView == nil } <= seeds / 2
     }
 
-    /// Whether the registry, if there is one, stores the cluster's ID. If it does not, a node with an empty disk founds
-    /// a second cluster of the same name, unless a member restores the ID first.
+    /// Whether Redis stores the cluster's ID. Also true without Redis, and before the first view. While the ID is
+    /// missing, a node with an empty disk creates a second cluster of the same name, unless a member restores the ID
+    /// first.
     var isClusterRegistered: Bool { view == nil || world.redis.map { $0.cluster != nil } ?? true }
 
-    /// Whether every node has seen a view, so that none would found a new cluster if the registry lost its data.
+    /// Whether every node has seen a view, so that no node would create a new cluster if the registry lost its data.
+    /// Also true before the first view exists.
     var allNodesKnowCluster: Bool { view == nil || machines.allSatisfy { $0.installedView != nil } }
 
-    private func hasVote(_ voter: StoreHolder) -> Bool {
+    private func hasVoterStateOnDisk(_ voter: StoreHolder) -> Bool {
         names[voter.name].map { machines[$0].profile?.disk ?? voter.store == voter.store } ?? false
     }
 
     /// Whether every member has lost its disk. A non-member may still know the view, but cannot continue the cluster.
     var hasLostAllMembers: Bool {
-        view?.members.allSatisfy { !hasVote(StoreHolder(name: $0.id.name, store: $0.profile.disk)) } ?? false
+        view?.members.allSatisfy { !hasVoterStateOnDisk(StoreHolder(name: $0.id.name, store: $0.profile.disk)) }
+            ?? false
     }
 
     /// Whether so many voters have lost their disks that no new view can be chosen.
     var hasLostQuorum: Bool {
         guard let view else { return false }
-        return view.voters.count(where: hasVote) < view.majority
+        return view.voters.count(where: hasVoterStateOnDisk) < view.majority
     }
 
-    /// Records that the node has lost its ledger store. If `votes` is true, the node has lost its voter state too.
-    func recordStoreLoss(of node: Int, votes: Bool) {
+    /// Records that the node has lost its ledger replicas. If `includingVoterState` is true, the node has also lost the
+    /// state with which it votes on views.
+    func recordStoreLoss(onNode node: Int, includingVoterState: Bool) {
         machines[node].profile?.store = StoreID(0)
-        if votes {
+        if includingVoterState {
             machines[node].profile?.disk = StoreID(0)
             machines[node].installedView = nil
         }
         machines[node].damagedLedgers = []
         machines[node].lastLoss = world.now
-        exemptLostLedgers()
+        exemptLostLedgersFromChecks()
     }
 
     /// Records that the node has lost its unsynced writes, which it may already have reported as durable.
-    func recordUnsyncedDataLoss(of node: Int) {
+    func recordUnsyncedDataLoss(onNode node: Int) {
         guard let view else { return }
         let name = world.nodes[node].name
         machines[node].lastLoss = world.now
         for ledger in view.ledgers {
-            // Mark unlisted ledgers too, because the node may have been a learner that is about to be listed.
+            // Mark every ledger, even if the view does not list this node as a replica, because the node may have been
+            // copying the ledger to become a replica.
             machines[node].damagedLedgers.insert(ledger.id)
             if ledger.replicas.contains(where: { $0.name == name }) { damagedLedgers[ledger.id] = world.now }
         }
-        exemptLostLedgers()
+        exemptLostLedgersFromChecks()
     }
 
     /// Returns whether a machine with this node name has lost data, or was replaced, in the last 30 s.
-    func hasRecentDataLoss(_ name: NodeName) -> Bool {
+    func hasRecentDataLoss(onNodeNamed name: NodeName) -> Bool {
         zip(world.nodes, machines).contains { node, machine in
             node.name == name && machine.lastLoss.map { world.now - $0 <= .seconds(30) } ?? false
         }
     }
 
-    func markIntact(_ ledger: LedgerID, at node: Int) { machines[node].damagedLedgers.remove(ledger) }
+    func markReplicaIntact(of ledger: LedgerID, onNode node: Int) { machines[node].damagedLedgers.remove(ledger) }
 
-    private func exemptLostLedgers() {
+    private func exemptLostLedgersFromChecks() {
         guard let view else { return }
         for ledger in view.ledgers where !ledger.replicas.contains(where: { isIntact($0, of: ledger.id) }) {
             exemptFromChecks(ledger.id)
@@ -311,12 +321,13 @@ final class GroundTruth: @unchecked Sendable {
 
     /// Records that an operator recovers from an older view, because the nodes that chose the later views have lost
     /// their disks. Entries committed in the later views are abandoned.
-    func recordRollback(to older: View) {
-        guard let view, older.number < view.number else { return }
-        for ledger in Set((view.ledgers + older.ledgers).map(\.id)).sorted() { exemptFromChecks(ledger) }
+    func recordRollback(to olderView: View) {
+        guard let view, olderView.number < view.number else { return }
+        for ledger in Set((view.ledgers + olderView.ledgers).map(\.id)).sorted() { exemptFromChecks(ledger) }
     }
 
-    /// Records that an operator gives up these ledgers. Their tasks are missing until one of their replicas returns.
+    /// Records that an operator has abandoned these ledgers with `apus recover --give-up`. Their tasks are missing
+    /// until one of their replicas returns.
     func recordAbandonedLedgers(_ ledgers: [LedgerID]) { for ledger in ledgers { exemptFromChecks(ledger) } }
 
     /// The time up to which committed decisions may have been lost. Nil if no ledger is exempt.
@@ -330,8 +341,11 @@ final class GroundTruth: @unchecked Sendable {
 
     // MARK: Clocks
 
-    /// The time until which a firewall rejects packets on behalf of live processes. Nodes treat such a rejection as
-    /// proof of an exit, which may only cause duplicate starts of tasks that allow them (rule R3).
+    /// The time until which a firewall rejects packets sent to running processes. Nil if there has been no firewall
+    /// fault.
+    ///
+    /// Nodes treat such a rejection as proof that the process has exited. This false proof is allowed to cause
+    /// duplicate starts, but only of tasks that permit duplicates (rule R3).
     var firewallRejectsUntil: Instant?
 
     /// Whether a firewall may have made a live primary appear to have exited.
@@ -340,13 +354,13 @@ final class GroundTruth: @unchecked Sendable {
     /// The greatest observed difference between any node's wall clock and the true time.
     private(set) var clockError = Duration.zero
 
-    func updateClockError() { for node in world.nodes { clockError = max(clockError, node.clock.wallError) } }
+    func recordMaxClockError() { for node in world.nodes { clockError = max(clockError, node.clock.wallError) } }
 
     // MARK: Active faults
 
-    func recordFaultStart(_ nodes: [Int]) { for node in nodes { machines[node].activeFaults += 1 } }
+    func recordFaultStart(onNodes nodes: [Int]) { for node in nodes { machines[node].activeFaults += 1 } }
 
-    func recordFaultEnd(_ nodes: [Int]) {
+    func recordFaultEnd(onNodes nodes: [Int]) {
         for node in nodes {
             machines[node].activeFaults -= 1
             machines[node].lastFaultEnd = world.now
@@ -373,13 +387,14 @@ final class GroundTruth: @unchecked Sendable {
         }
     }
 
-    /// Returns whether a fault has affected the node or its links since the given time, or in the 10 s before.
+    /// Returns whether a fault has affected the node or its links at any time from 10 s before `since` until now.
     func wasAffectedByFault(_ node: Int, since: Instant) -> Bool {
         let machine = machines[node]
         return machine.activeFaults > 0 || machine.lastFaultEnd.map { $0 + .seconds(10) > since } ?? false
     }
 
-    /// Returns whether a disk fault may make the node's process exit now, or may have done so since the given time.
+    /// Returns whether a disk fault could have made the node's process exit at any time from `since` until now. If
+    /// `since` is nil, only the present is considered.
     func mayExitOnDiskFault(_ node: Int, since: Instant? = nil) -> Bool {
         let machine = machines[node]
         // Allow 40 s, because a paused process sees the disk error only when it resumes.

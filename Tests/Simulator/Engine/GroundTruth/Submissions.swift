@@ -6,8 +6,9 @@ import ApusTaskLedger
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class Submissions: @unchecked Sendable {
-    /// How long an unconfirmed settings change may still be applied, possibly after a later change. The contacted node
-    /// retries for 8 s, and a voter keeps a proposed change until the next view.
+    /// How long a settings change that was never confirmed may still take effect, possibly after a later change. The
+    /// window covers the 8 s for which the contacted node retries, and the time for which a voter keeps the proposal
+    /// until the next view.
     static let unconfirmedChangeWindow = Duration.seconds(20)
 
     /// The response that a client received for one task of a submission.
@@ -36,7 +37,7 @@ final class Submissions: @unchecked Sendable {
         /// The time at which the client received the acknowledgment. Nil if no acknowledgment has arrived.
         var acceptedAt: Instant?
         var isCancelRequested = false
-        /// The number of priority or time changes that clients have requested.
+        /// The number of times that clients have requested to change the task's priority or start time.
         var changesRequested = 0
         var firstChangeRequestedAt: Instant?
         /// The earliest allowed start time that a confirmed change has set. Nil unless exactly one change was
@@ -44,15 +45,16 @@ final class Submissions: @unchecked Sendable {
         var notBefore: Instant?
         var isRetryRequested = false
         var isPurgeRequested = false
-        /// The time at which a purge of the task was confirmed.
+        /// The time at which a purge of the task was confirmed. Nil if no purge was confirmed.
         var purgedAt: Instant?
         /// The priority that a confirmed change has set, and the time of the confirmation. Nil unless exactly one
         /// change was requested.
         var priority: (value: Priority, at: Instant)?
-        /// The highest run number that a response has reported. `runReportedAt` is the time of that response.
+        /// The highest run number that a response has reported for the task.
         var run: UInt32 = 1
         var runReportedAt: Instant?
-        /// The first reported outcome of each run, by run number. Never iterated.
+        /// The first reported outcome of each run, by run number. Never iterated, because dictionary order is not
+        /// deterministic.
         var reportedOutcomes: [UInt32: (outcome: ReportedOutcome, at: Instant)] = [:]
     }
 
@@ -63,10 +65,11 @@ final class Submissions: @unchecked Sendable {
     let topics = SubmittedTopics()
     let pauses = SubmittedPauses()
 
-    /// The submitted tasks, by serial number. Never iterated.
+    /// The submitted tasks, by serial number. Never iterated, because dictionary order is not deterministic.
     private(set) var sent: [String: Sent] = [:]
     private var known: [TaskID: KnownTask] = [:]
-    /// The first task ID of each serial number, learned from a response or a handler run. Never iterated.
+    /// The first task ID seen for each serial number, in a response or a handler run. Never iterated, because
+    /// dictionary order is not deterministic.
     private var idBySerial: [String: TaskID] = [:]
     /// The tasks of each ordering key, in the order in which their IDs became known.
     private var ordered: [String: [TaskID]] = [:]
@@ -76,30 +79,30 @@ final class Submissions: @unchecked Sendable {
 
     /// Records a task that a client is about to send. Resending the task under its idempotency key keeps the first
     /// record.
-    func recordSent(_ serial: String, _ task: PlannedTask, at now: Instant) {
+    func recordSentTask(serialNumber serial: String, task: PlannedTask, at now: Instant) {
         if sent[serial] == nil { sent[serial] = Sent(task: task, at: now) }
     }
 
     func taskIDs(withOrderingKey key: String) -> [TaskID] { ordered[key] ?? [] }
 
-    /// Returns the ID under which the task with this serial number was first accepted.
+    /// Returns the ID under which the task with this serial number was first accepted, or nil if no ID is known.
     func taskID(forSerial serial: String) -> TaskID? { idBySerial[serial] }
 
-    func recordResponse(_ serial: String, _ disposition: Disposition, at now: Instant) {
+    func recordResponse(serialNumber serial: String, disposition: Disposition, at now: Instant) {
         guard sent[serial] != nil else { return }
         sent[serial]?.disposition = disposition
         switch disposition {
         case .accepted(let id):
-            registerTask(id, serial)
+            registerTask(id, serialNumber: serial)
             if idBySerial[serial] == nil { idBySerial[serial] = id }
             if known[id]?.acceptedAt == nil { accepted.append(id) }
             known[id]?.acceptedAt = now
-        case .unconfirmed(let id): registerTask(id, serial)
+        case .unconfirmed(let id): registerTask(id, serialNumber: serial)
         case .rejected, .unknown: break
         }
     }
 
-    private func registerTask(_ id: TaskID, _ serial: String) {
+    private func registerTask(_ id: TaskID, serialNumber serial: String) {
         guard known[id] == nil, let sent = sent[serial] else { return }
         known[id] = KnownTask(serial: serial, task: sent.task, sentAt: sent.at)
         if let key = sent.task.spec.orderingKey { ordered[key, default: []].append(id) }
@@ -109,8 +112,8 @@ final class Submissions: @unchecked Sendable {
     /// Matches a task found in a ledger with its submission, using the serial number in `spec`.
     /// - Returns: A violation if the task was never submitted, was rejected, is a duplicate, or differs from its
     ///   submission.
-    func checkLedgerTask(
-        _ id: TaskID, _ spec: TaskSpec, at now: Instant, isCommitted: Bool = true,
+    func checkTaskMatchesSubmission(
+        _ id: TaskID, spec: TaskSpec, at now: Instant, isCommitted: Bool = true,
         isExempt: (TaskID) -> Bool = { _ in false }
     ) -> Violation? {
         // `ScenarioChecker` checks scenario tasks.
@@ -121,7 +124,8 @@ final class Submissions: @unchecked Sendable {
             return nil
         }
         if let firing = spec.firing {
-            return schedules.checkFiringTask(id, firing, at: now, isCommitted: isCommitted, isExempt: isExempt)
+            return schedules.recordAndCheckFiredTask(
+                id, firing: firing, at: now, isCommitted: isCommitted, isExempt: isExempt)
         }
         // `CallbackChecker` checks deliveries at the end, because the task that a delivery reports on may become known
         // later.
@@ -141,7 +145,7 @@ final class Submissions: @unchecked Sendable {
             return Violation(.resurrected, "\(serial) is in ledgers as both \(other) and \(id)", at: now)
         }
         if isCommitted, idBySerial[serial] == nil { idBySerial[serial] = id }
-        registerTask(id, serial)
+        registerTask(id, serialNumber: serial)
         guard let known = known[id] else { return nil }
         var submitted = known.task.spec
         if known.changesRequested > 0 { submitted.priority = spec.priority }
@@ -154,9 +158,10 @@ final class Submissions: @unchecked Sendable {
 
     subscript(id: TaskID) -> KnownTask? { known[id] }
 
-    /// Returns when the request that created this task, workflow or message was first sent.
-    func sendTime(_ id: TaskID) -> Instant? {
-        known[id]?.sentAt ?? workflows[id]?.sentAt ?? topics.sendTime(id)
+    /// Returns when the request that created this task, workflow or message was first sent, or nil if the ID is
+    /// unknown.
+    func firstSendTime(of id: TaskID) -> Instant? {
+        known[id]?.sentAt ?? workflows[id]?.sentAt ?? topics.firstSendTime(of: id)
     }
 
     func recordCancelRequest(_ id: TaskID) { known[id]?.isCancelRequested = true }
@@ -164,7 +169,7 @@ final class Submissions: @unchecked Sendable {
     /// The customers for which a client has requested a bulk cancellation.
     private var bulkCancelledCustomers: Set<String> = []
 
-    func recordCancelRequest(allOf customer: String, at now: Instant) {
+    func recordBulkCancelRequest(forCustomer customer: String, at now: Instant) {
         lastChangeRequest = now
         bulkCancelledCustomers.insert(customer)
     }
@@ -175,9 +180,10 @@ final class Submissions: @unchecked Sendable {
 
     // MARK: Task changes
 
-    /// The time of the latest request to retry dead letters in bulk.
+    /// The time of the latest request to retry dead letters in bulk. Nil if there was no such request.
     private(set) var lastBulkRetry: Instant?
-    /// The time of the latest request for any change to tasks.
+    /// The time of the latest request to change, retry or purge tasks, or to cancel tasks in bulk. Nil if there was no
+    /// such request.
     private(set) var lastChangeRequest: Instant?
     /// The tasks that were reported as unsuccessful, in the order of the reports.
     private(set) var deadLetters: [TaskID] = []
@@ -210,22 +216,23 @@ final class Submissions: @unchecked Sendable {
     }
 
     /// Returns whether a client has requested a bulk retry that covers this queue.
-    private func isBulkRetryRequested(_ queue: String) -> Bool {
+    private func isBulkRetryRequested(forQueue queue: String) -> Bool {
         bulkChangedQueues.retried.contains(nil) || bulkChangedQueues.retried.contains(queue)
     }
 
     /// Returns whether a client has requested a bulk purge that covers this queue, or any queue if `queue` is nil.
-    func isBulkPurgeRequested(_ queue: String?) -> Bool {
+    func isBulkPurgeRequested(forQueue queue: String?) -> Bool {
         guard let queue else { return !bulkChangedQueues.purged.isEmpty }
         return bulkChangedQueues.purged.contains(nil) || bulkChangedQueues.purged.contains(queue)
     }
 
     /// Records a confirmed change of priority or start time, if it is the only change ever requested for the task.
-    func recordConfirmedChange(_ id: TaskID, priority: Priority?, delay: UInt64?, requestedAt: Instant, at now: Instant)
-    {
+    func recordConfirmedChange(
+        to id: TaskID, priority: Priority?, delayMilliseconds: UInt64?, requestedAt: Instant, at now: Instant
+    ) {
         guard known[id]?.changesRequested == 1 else { return }
         if let priority { known[id]?.priority = (priority, now) }
-        if let delay { known[id]?.notBefore = requestedAt + .milliseconds(Int64(delay)) }
+        if let delayMilliseconds { known[id]?.notBefore = requestedAt + .milliseconds(Int64(delayMilliseconds)) }
     }
 
     /// Records that the purge of a dead letter was confirmed.
@@ -249,7 +256,7 @@ final class Submissions: @unchecked Sendable {
             return Violation(.changeLost, "\(id) was reported in run \(run) after run \(known.run)", at: now)
         }
         guard run > known.run else { return nil }
-        guard known.isRetryRequested || isBulkRetryRequested(known.task.spec.queue) else {
+        guard known.isRetryRequested || isBulkRetryRequested(forQueue: known.task.spec.queue) else {
             return Violation(.changeLost, "\(id) is in run \(run), but no retry was requested", at: now)
         }
         guard isCommitted else { return nil }
@@ -260,7 +267,7 @@ final class Submissions: @unchecked Sendable {
 
     /// Records the outcome of a run that was reported to a client.
     /// - Returns: A violation if a different outcome was reported for the same run before.
-    func checkReportedOutcome(_ id: TaskID, _ outcome: ReportedOutcome, at now: Instant) -> Violation? {
+    func recordAndCheckOutcome(of id: TaskID, outcome: ReportedOutcome, at now: Instant) -> Violation? {
         guard let before = known[id]?.reportedOutcomes[outcome.run]?.outcome else {
             known[id]?.reportedOutcomes[outcome.run] = (outcome, now)
             if outcome.status != .completed, known[id] != nil { deadLetters.append(id) }
@@ -295,7 +302,7 @@ struct ReportedOutcome: Sendable, CustomStringConvertible {
 }
 
 extension ReportedOutcome {
-    /// Returns nil if the task has not finished.
+    /// Creates the outcome of a task from its snapshot. Returns nil if the task has not finished.
     init?(_ snapshot: TaskSnapshot) {
         guard snapshot.status.isFinal else { return nil }
         self.init(

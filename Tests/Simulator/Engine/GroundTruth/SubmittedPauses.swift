@@ -20,17 +20,18 @@ final class SubmittedPauses: @unchecked Sendable {
 
     /// The requests for each queue, in the order in which they were sent.
     private var requests: [String: [Request]] = [:]
-    /// Called with the queue's name when a response makes a pause certain.
+    /// Called with the queue's name when a response confirms that the queue is paused, and no pending request could
+    /// resume it.
     var observer: ((String) -> Void)?
 
     /// Records a request to pause or resume a queue.
     /// - Returns: The index to pass to `recordResponse`.
-    func recordRequest(_ queue: String, isPaused: Bool, at now: Instant) -> Int {
+    func recordRequest(forQueue queue: String, isPaused: Bool, at now: Instant) -> Int {
         requests[queue, default: []].append(Request(isPaused: isPaused, requestedAt: now))
         return (requests[queue]?.count ?? 1) - 1
     }
 
-    func recordResponse(_ queue: String, _ index: Int, _ outcome: SettingsOutcome?, at now: Instant) {
+    func recordResponse(forQueue queue: String, requestIndex index: Int, outcome: SettingsOutcome?, at now: Instant) {
         requests[queue]?[index].respondedAt = now
         switch outcome {
         case .applied:
@@ -39,15 +40,17 @@ final class SubmittedPauses: @unchecked Sendable {
         case .rejected, .unavailable: requests[queue]?[index].isSettled = true
         case .unconfirmed, nil: break
         }
-        if outcome != nil, requests[queue]?[index].isPaused == true, confirmedPause(queue)?.respondedAt == now {
+        if outcome != nil, requests[queue]?[index].isPaused == true,
+            confirmedPauseRequest(forQueue: queue)?.respondedAt == now
+        {
             observer?(queue)
         }
     }
 
     /// Returns the time since which the queue has certainly been paused, or nil if the queue may be running.
-    func pausedSince(_ queue: String) -> Instant? { confirmedPause(queue)?.respondedAt }
+    func confirmedPauseTime(ofQueue queue: String) -> Instant? { confirmedPauseRequest(forQueue: queue)?.respondedAt }
 
-    private func confirmedPause(_ queue: String) -> Request? {
+    private func confirmedPauseRequest(forQueue queue: String) -> Request? {
         guard let all = requests[queue] else { return nil }
         var begin = Instant.zero
         for end in all where !end.isPaused {

@@ -18,15 +18,15 @@ struct SubmittedScenarios {
         case signal(String)
     }
 
-    /// An external completion of a waiting task or signal. The value's size distinguishes completions that have the
-    /// same target.
+    /// A client's request to complete a waiting task or to send a signal. Each completion for the same target has a
+    /// value of a different size, so that the checker can identify which one took effect.
     struct Completion {
         let target: Target
         /// The size of the value in bytes. Nil if the client fails the task.
         let bytes: Int?
-        /// The task and final status that the response reported.
+        /// The task and final status that the response reported. Nil until such a response has arrived.
         var reportedEnd: (task: TaskID, status: TaskStatus)?
-        /// Whether the response reported this completion as recorded. Nil if there was no such response.
+        /// Whether this completion took effect, according to the response. Nil if no response has settled that.
         var isRecorded: Bool?
     }
 
@@ -43,10 +43,12 @@ struct SubmittedScenarios {
     var completions: [Completion] = []
     /// The acknowledged tasks, workflows and steps, in the order of their acknowledgment.
     var accepted: [TaskID] = []
-    /// The requests made for each workflow. Never iterated.
+    /// The retries and cancellations that were requested for each workflow. Never iterated, because dictionary order is
+    /// not deterministic.
     var workflows: [TaskID: Workflow] = [:]
-    /// The time at which each workflow was first sent, by workflow name. Never iterated.
+    /// The time at which each workflow was first sent, by workflow name. Never iterated, because dictionary order is
+    /// not deterministic.
     var sentAt: [String: Instant] = [:]
 
-    static func makeValue(byteCount bytes: Int) -> [UInt8] { Array(repeating: UInt8(ascii: "7"), count: bytes) }
+    static func makeResultValue(byteCount bytes: Int) -> [UInt8] { Array(repeating: UInt8(ascii: "7"), count: bytes) }
 }

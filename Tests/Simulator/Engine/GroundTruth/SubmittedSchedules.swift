@@ -7,23 +7,24 @@ import ApusTaskLedger
 final class SubmittedSchedules: @unchecked Sendable {
     /// The names of all schedules that clients have ever requested.
     private var names: Set<String> = []
-    /// The first committed task seen for each firing, and when the task was seen. Never iterated.
+    /// The first committed task seen for each firing of a schedule, and when the task was seen. Never iterated, because
+    /// dictionary order is not deterministic.
     private var firstTaskOfFiring: [Firing: (id: TaskID, at: Instant)] = [:]
     /// The tasks of each schedule, in the order in which they became known.
     private var tasks: [String: [TaskID]] = [:]
     private var known: [TaskID: Instant] = [:]
     private(set) var firings = 0
 
-    func recordRequest(_ name: String) { names.insert(name) }
+    func recordRequest(forScheduleNamed name: String) { names.insert(name) }
 
-    func tasks(of schedule: String) -> [TaskID] { tasks[schedule] ?? [] }
+    func taskIDs(ofSchedule schedule: String) -> [TaskID] { tasks[schedule] ?? [] }
 
     func firstSeenTime(of id: TaskID) -> Instant? { known[id] }
 
     /// Records a schedule's task that was found in a ledger. Returns a violation if the schedule was never requested,
     /// or the firing already has another task.
-    func checkFiringTask(
-        _ id: TaskID, _ firing: Firing, at now: Instant, isCommitted: Bool, isExempt: (TaskID) -> Bool
+    func recordAndCheckFiredTask(
+        _ id: TaskID, firing: Firing, at now: Instant, isCommitted: Bool, isExempt: (TaskID) -> Bool
     ) -> Violation? {
         guard names.contains(firing.schedule) else {
             return Violation(

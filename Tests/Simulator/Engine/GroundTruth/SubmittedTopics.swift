@@ -58,20 +58,23 @@ final class SubmittedTopics: @unchecked Sendable {
 
     subscript(topic: String) -> Message? { messages[topic] }
 
-    /// Returns when the message was sent, given the ID of the message or of one of its tasks.
-    func sendTime(_ id: TaskID) -> Instant? { topicOf[id].flatMap { messages[$0]?.sentAt } }
+    /// Returns when a message was sent, given the ID of the message or of one of its tasks. Returns nil if the ID is
+    /// unknown.
+    func firstSendTime(of id: TaskID) -> Instant? { topicOf[id].flatMap { messages[$0]?.sentAt } }
 
-    func firstSeenTime(_ id: TaskID) -> Instant? { seen[id] }
+    func firstSeenTime(of id: TaskID) -> Instant? { seen[id] }
 
     // MARK: Subscriptions
 
-    func isSubscriptionChanging(_ name: String) -> Bool { changes[name]?.last.map { $0.respondedAt == nil } ?? false }
+    func hasPendingChange(toSubscription name: String) -> Bool {
+        changes[name]?.last.map { $0.respondedAt == nil } ?? false
+    }
 
-    func recordSubscriptionRequest(_ name: String, _ subscribed: Subscribed?, at now: Instant) {
+    func recordSubscriptionRequest(name: String, newState subscribed: Subscribed?, at now: Instant) {
         changes[name, default: []].append(Change(requestedAt: now, subscribed: subscribed))
     }
 
-    func recordSubscriptionResponse(_ name: String, _ outcome: SettingsOutcome?, at now: Instant) {
+    func recordSubscriptionResponse(name: String, outcome: SettingsOutcome?, at now: Instant) {
         guard var all = changes[name], var last = all.popLast() else { return }
         switch outcome {
         case .rejected, .unavailable: break
@@ -91,7 +94,7 @@ final class SubmittedTopics: @unchecked Sendable {
     }
 
     /// Returns the state that a subscription had throughout the period, or `.uncertain` if the state may have changed.
-    private func subscriptionState(_ name: String, from begin: Instant, to end: Instant) -> SubscriptionState {
+    private func subscriptionState(named name: String, from begin: Instant, to end: Instant) -> SubscriptionState {
         var state = SubscriptionState.known(nil)
         var uncertainUntil = Instant.zero
         for change in changes[name] ?? [] where change.requestedAt <= end {
@@ -105,19 +108,24 @@ final class SubmittedTopics: @unchecked Sendable {
         return state
     }
 
-    /// Returns why a message cannot have tasks for exactly these subscription versions, or nil if the tasks are valid.
+    /// Checks that a message created tasks for the right subscriptions. Returns a description of the problem, or nil if
+    /// the tasks are valid.
     ///
-    /// - Parameter exemptUntil: The time up to which confirmed changes may have been lost.
+    /// - Parameters:
+    ///   - versions: The subscription version of each of the message's tasks, by subscription name.
+    ///   - exemptUntil: The time up to which confirmed subscription changes may have been lost, or nil if none was
+    ///     lost.
     func fanOutProblem(
-        of topic: String, _ versions: [String: String?], from begin: Instant, to end: Instant, exemptUntil: Instant?
+        ofTopic topic: String, subscriptionVersions versions: [String: String?], from begin: Instant, to end: Instant,
+        exemptUntil: Instant?
     ) -> String? {
         if let unknownName = versions.keys.sorted().first(where: { changes[$0] == nil }) {
             return "has a task for the unknown subscription \(unknownName)"
         }
         for name in changes.keys.sorted() {
             if let exemptUntil, changes[name]?.contains(where: { $0.requestedAt <= exemptUntil }) == true { continue }
-            guard case .known(let subscribed) = subscriptionState(name, from: begin, to: end) else { continue }
-            let wanted = subscribed.flatMap { $0.pattern.matches(topic) ? $0 : nil }
+            guard case .known(let subscribed) = subscriptionState(named: name, from: begin, to: end) else { continue }
+            let wanted = subscribed.flatMap { $0.pattern.matches(topic: topic) ? $0 : nil }
             switch (wanted, versions[name]) {
             case (nil, nil): continue
             case (let wanted?, let version??) where wanted.version == version: continue
@@ -140,7 +148,7 @@ final class SubmittedTopics: @unchecked Sendable {
     // MARK: Messages
 
     /// Records a message that a client is about to send. Resending a message that has a key keeps the first record.
-    func recordSent(_ topic: String, isKeyed: Bool, _ script: HandlerScript, at now: Instant) {
+    func recordSentMessage(topic: String, isKeyed: Bool, script: HandlerScript, at now: Instant) {
         guard messages[topic] == nil else { return }
         messages[topic] = Message(isKeyed: isKeyed, script: script, sentAt: now)
         topics.append(topic)
@@ -153,7 +161,8 @@ final class SubmittedTopics: @unchecked Sendable {
         if spec.isWorkflow, seen[id] == nil { seen[id] = now }
     }
 
-    /// Returns the topic of the message that a task or workflow belongs to.
+    /// Returns the topic of the message that a task or workflow belongs to. For a workflow, this is its name. Returns
+    /// nil if the metadata has no such entry.
     static func topic(of spec: TaskSpec) -> String? {
         let key = spec.isWorkflow ? WorkflowDraft.nameLabel : TopicMessage.topicLabel
         return spec.metadata.first { $0.key == key }?.value
@@ -161,22 +170,26 @@ final class SubmittedTopics: @unchecked Sendable {
 
     /// Records and checks the response to a publish request.
     func checkPublication(
-        _ publication: PublishOutcome, _ topic: String, by node: Int, sent: Instant, at now: Instant,
+        _ publication: PublishOutcome, topic: String, fromNode node: Int, sentAt sent: Instant, at now: Instant,
         exemptUntil: Instant?,
         isExempt: (TaskID, Instant?) -> Bool
     ) -> Violation? {
         guard let message = messages[topic] else { return nil }
-        func duplicateKeyViolation(_ reported: String) -> Violation? {
-            guard let first = message.id, reported != "\(first)", !isExempt(first, message.sentAt) else { return nil }
+        func duplicateKeyViolation(_ reportedMessage: String) -> Violation? {
+            guard let first = message.id, reportedMessage != "\(first)", !isExempt(first, message.sentAt) else {
+                return nil
+            }
             return Violation(
-                .keyTwice, "\(topic) was published as \(first), but node \(node) reports \(reported)", at: now)
+                .keyTwice, "\(topic) was published as \(first), but node \(node) reports \(reportedMessage)", at: now)
         }
         switch publication {
         case .noSubscribers:
             if message.isKeyed {
-                return duplicateKeyViolation("no subscribers") ?? lostKeyViolation(topic, by: node, at: now)
+                return duplicateKeyViolation("no subscribers") ?? lostKeyViolation(topic: topic, onNode: node, at: now)
             }
-            return checkFanOut(topic, [:], by: node, sent: sent, at: now, exemptUntil)
+            return checkFanOut(
+                ofTopic: topic, subscriptionVersions: [:], fromNode: node, sentAt: sent, at: now,
+                exemptUntil: exemptUntil)
         case .repeated(let id):
             if message.id != nil { return duplicateKeyViolation("\(id)") }
             messages[topic]?.id = id
@@ -195,24 +208,27 @@ final class SubmittedTopics: @unchecked Sendable {
             for task in accepted { topicOf[task.id] = topic }
             let versions = draft.steps.map { ($0.ref, Self.subscriptionVersion(of: $0.spec)) }
             return checkFanOut(
-                topic, Dictionary(versions, uniquingKeysWith: { first, _ in first }), by: node, sent: sent, at: now,
-                exemptUntil)
+                ofTopic: topic, subscriptionVersions: Dictionary(versions, uniquingKeysWith: { first, _ in first }),
+                fromNode: node, sentAt: sent, at: now,
+                exemptUntil: exemptUntil)
         case .unreadable, .payloadTooLarge, .tooLarge, .unknownTaskTypes:
             return Violation(.falseMessage, "\(topic) was rejected at node \(node): \(publication)", at: now)
         case .rejected, .unavailable: return nil
         }
     }
 
-    private func lostKeyViolation(_ topic: String, by node: Int, at now: Instant) -> Violation {
+    private func lostKeyViolation(topic: String, onNode node: Int, at now: Instant) -> Violation {
         Violation(.falseMessage, "\(topic) has an idempotency key that node \(node) did not retain", at: now)
     }
 
     private func checkFanOut(
-        _ topic: String, _ versions: [String: String?], by node: Int, sent: Instant, at now: Instant,
-        _ exemptUntil: Instant?
+        ofTopic topic: String, subscriptionVersions versions: [String: String?], fromNode node: Int, sentAt: Instant,
+        at now: Instant,
+        exemptUntil: Instant?
     ) -> Violation? {
-        fanOutProblem(of: topic, versions, from: sent, to: now, exemptUntil: exemptUntil).map { problem in
-            Violation(.falseMessage, "\(topic), published at node \(node), \(problem)", at: now)
-        }
+        fanOutProblem(ofTopic: topic, subscriptionVersions: versions, from: sentAt, to: now, exemptUntil: exemptUntil)
+            .map { problem in
+                Violation(.falseMessage, "\(topic), published at node \(node), \(problem)", at: now)
+            }
     }
 }

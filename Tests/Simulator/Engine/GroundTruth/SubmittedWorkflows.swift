@@ -12,14 +12,15 @@ final class SubmittedWorkflows: @unchecked Sendable {
         var acceptedAt: Instant?
         var isCancelRequested = false
         var reportedStatus: TaskStatus?
-        /// The refs of the steps that clients have requested to add.
+        /// The names (`ref`) of the steps that clients have requested to add to the workflow.
         var addable: Set<String> = []
     }
 
-    /// The time at which each workflow was first sent, by name. Never iterated.
+    /// The time at which each workflow was first sent, by name. Never iterated, because dictionary order is not
+    /// deterministic.
     private var firstSentAt: [String: Instant] = [:]
     private var known: [TaskID: KnownWorkflow] = [:]
-    /// The first acknowledged ID of each workflow name. Never iterated.
+    /// The first acknowledged ID for each workflow name. Never iterated, because dictionary order is not deterministic.
     private var ids: [String: TaskID] = [:]
     /// The acknowledged workflows, in the order of their acknowledgment.
     private(set) var accepted: [TaskID] = []
@@ -33,19 +34,20 @@ final class SubmittedWorkflows: @unchecked Sendable {
         if firstSentAt[name] == nil { firstSentAt[name] = now }
     }
 
-    /// Returns the ID of the first acknowledged workflow with this name.
+    /// Returns the ID of the first acknowledged workflow with this name, or nil if there is none.
     func workflowID(named name: String) -> TaskID? { ids[name] }
 
     func recordResponse(_ draft: WorkflowDraft, _ submission: WorkflowSubmissionOutcome?, at now: Instant) {
         guard let sentAt = firstSentAt[draft.name ?? ""] else { return }
         switch submission {
-        case .accepted(let tasks): if let id = tasks.first?.id { registerWorkflow(id, draft, sentAt, now) }
-        case .repeated(let id): registerWorkflow(id, draft, sentAt, now)
+        case .accepted(let tasks):
+            if let id = tasks.first?.id { registerWorkflow(id, draft: draft, sentAt: sentAt, acceptedAt: now) }
+        case .repeated(let id): registerWorkflow(id, draft: draft, sentAt: sentAt, acceptedAt: now)
         case .rejected, .unknownTaskTypes, nil: break
         }
     }
 
-    private func registerWorkflow(_ id: TaskID, _ draft: WorkflowDraft, _ sentAt: Instant, _ now: Instant) {
+    private func registerWorkflow(_ id: TaskID, draft: WorkflowDraft, sentAt: Instant, acceptedAt now: Instant) {
         guard known[id] == nil else { return }
         known[id] = KnownWorkflow(draft: draft, sentAt: sentAt, acceptedAt: now)
         accepted.append(id)
@@ -55,7 +57,7 @@ final class SubmittedWorkflows: @unchecked Sendable {
     /// The confirmed additions of steps by clients, in the order of their confirmation.
     private(set) var additions: [Observations.Addition] = []
 
-    func recordAddStepsRequest(_ refs: [String], to id: TaskID) { known[id]?.addable.formUnion(refs) }
+    func recordRequestToAddSteps(refs: [String], to id: TaskID) { known[id]?.addable.formUnion(refs) }
 
     func recordAddedSteps(_ addition: Observations.Addition) { additions.append(addition) }
 
@@ -63,7 +65,7 @@ final class SubmittedWorkflows: @unchecked Sendable {
 
     /// Records the final status of a workflow that was reported to a client.
     /// - Returns: A violation if a different final status was reported before.
-    func checkReportedStatus(_ id: TaskID, _ status: TaskStatus, at now: Instant) -> Violation? {
+    func recordAndCheckFinalStatus(of id: TaskID, status: TaskStatus, at now: Instant) -> Violation? {
         guard let reportedStatus = known[id]?.reportedStatus else {
             known[id]?.reportedStatus = status
             return nil

@@ -19,7 +19,8 @@ import ApusPrimitives
 package enum MembershipExperiment {
     /// The parameters of members whose I/O stalls in bursts.
     package struct Slowness: Hashable, Sendable {
-        /// One in this many members is slow. At least one member is slow.
+        /// The ratio of all members to slow members: 4 means that every fourth member is slow. At least one member is
+        /// always slow.
         package var oneInEvery = 4
         /// The duration of a burst, during which I/O is delayed.
         package var burst: ClosedRange<Duration> = .milliseconds(500) ... .seconds(3)
@@ -43,7 +44,7 @@ package enum MembershipExperiment {
         package var members: ClosedRange<Int> = 5...10
         /// Virtual hours to simulate, summed over all members.
         package var nodeHours = 1.0
-        /// Initial period whose traffic is not counted, because joining causes more traffic than the steady state.
+        /// The initial period whose traffic is not counted, because joining causes more traffic than the steady state.
         package var warmUp = Duration.zero
         package var loss = 0.0
         /// The range of the uniformly distributed one-way network delay.
@@ -59,8 +60,8 @@ package enum MembershipExperiment {
 
     package struct Report: Hashable, Sendable {
         package var nodeHours = 0.0
-        /// The number of healthy, running members that another healthy member considered dead, whoever declared the
-        /// death.
+        /// The number of healthy, running members that were considered dead by at least one other healthy member,
+        /// regardless of which member first declared them dead.
         package var falseDeaths = 0
         /// The number of healthy, running members that only slow members considered dead.
         package var falseDeathsAtSlowMembers = 0
@@ -80,8 +81,8 @@ package enum MembershipExperiment {
         package var exitProofTimes: [Duration] = []
         /// The number of crashes that some peer did not detect within a minute.
         package var undetected = 0
-        /// The number of kills for which packet loss prevented every peer from getting proof. The three lists of times
-        /// omit these kills.
+        /// The number of kills after which packet loss prevented all peers from getting proof of the exit. These kills
+        /// are left out of `firstDetectionTimes`, `fullDetectionTimes` and `exitProofTimes`.
         package var unwitnessed = 0
         /// A hash of all sent datagrams and membership changes.
         package var trace: UInt64 = 0xCBF2_9CE4_8422_2325
@@ -150,8 +151,8 @@ private struct DetectionCluster {
     var beliefs: [Belief]
     /// Incremented whenever a belief changes.
     var changes = 0
-    /// For each node, the generations already counted as falsely dead, shifted left by one bit. The low bit is set if
-    /// only slow members considered the node dead.
+    /// For each node, the generations already counted as falsely dead. Each element is the generation number shifted
+    /// left by one bit, with the low bit set if only slow members considered the node dead.
     var countedDeaths: [Set<UInt64>]
     var now = Instant.zero
     var random: SeededGenerator
@@ -173,29 +174,32 @@ private struct DetectionCluster {
         for index in 0..<count {
             nodes.append(
                 Node(
-                    machine: Self.makeGossipProtocol(index, 1, parameters, &random), isSlow: index < slow,
+                    machine: Self.makeGossipProtocol(
+                        nodeIndex: index, generation: 1, parameters: parameters, using: &random), isSlow: index < slow,
                     burst: Instant.distantFuture..<Instant.distantFuture))
         }
-        for index in 0..<slow { scheduleNextBurst(of: index) }
-        startNodes(Array(nodes.indices))
+        for index in 0..<slow { scheduleNextIOStall(onNodeAt: index) }
+        startNodes(at: Array(nodes.indices))
     }
 
-    static func identity(_ index: Int, _ generation: UInt64) -> NodeID {
+    static func nodeID(index: Int, generation: UInt64) -> NodeID {
         guard let name = NodeName("n\(index)") else { preconditionFailure("invalid node name") }
         return NodeID(name: name, generation: Generation(generation))
     }
 
-    static func address(_ index: Int) -> Address { Address(host: "10.0.0.1", port: UInt16(index)) }
+    static func address(ofNodeAt index: Int) -> Address { Address(host: "10.0.0.1", port: UInt16(index)) }
 
     static func makeGossipProtocol(
-        _ index: Int, _ generation: UInt64, _ parameters: MembershipExperiment.Parameters,
-        _ random: inout SeededGenerator
+        nodeIndex index: Int, generation: UInt64, parameters: MembershipExperiment.Parameters,
+        using random: inout SeededGenerator
     ) -> GossipProtocol {
         let profile = MemberProfile(
-            gossip: address(index), peer: address(index), http: address(index), disk: StoreID(UInt64(index)),
+            gossip: address(ofNodeAt: index), peer: address(ofNodeAt: index), http: address(ofNodeAt: index),
+            disk: StoreID(UInt64(index)),
             store: StoreID(UInt64(index)), slots: 4)
         return GossipProtocol(
-            myself: identity(index, generation), profile: profile, settings: parameters.settings, seed: random.next())
+            myself: nodeID(index: index, generation: generation), profile: profile, settings: parameters.settings,
+            seed: random.next())
     }
 
     // MARK: Experiments
@@ -215,15 +219,15 @@ private struct DetectionCluster {
             while now < limit, !isConverged { advanceTime(by: .milliseconds(50)) }
             advanceTime(by: .milliseconds(Int64.random(in: 3000..<13_000, using: &random)))
             let victim = Int.random(in: nodes.indices, using: &random)
-            measureCrash(of: victim)
+            measureCrashDetection(ofNode: victim)
             advanceTime(by: .seconds(3))
-            restartNode(victim)
+            restartNode(at: victim)
         }
     }
 
-    private mutating func measureCrash(of victim: Int) {
+    private mutating func measureCrashDetection(ofNode victim: Int) {
         let start = now
-        let witnesses = crash(victim)
+        let witnesses = crashNodeAndCountWitnesses(victim)
         if parameters.crash == .killed, witnesses == 0 {
             report.unwitnessed += 1
             return advanceTime(by: .seconds(60))
@@ -250,7 +254,7 @@ private struct DetectionCluster {
     }
 
     /// Crashes a node, and returns the number of peers that will get proof of the exit.
-    private mutating func crash(_ victim: Int) -> Int {
+    private mutating func crashNodeAndCountWitnesses(_ victim: Int) -> Int {
         nodes[victim].isRunning = false
         nodes[victim].isPlugged = parameters.crash == .killed
         nodes[victim].processNumber += 1
@@ -263,24 +267,25 @@ private struct DetectionCluster {
             while drawPacketLoss() { delay += .milliseconds(200) }
             guard !drawPacketLoss(), !drawPacketLoss() else { continue }
             delay += drawDelay() + drawDelay()
-            schedule(.exitProof(id), to: witness, after: delay)
+            schedule(.exitProof(id), forNodeAt: witness, after: delay)
             witnesses += 1
         }
         return witnesses
     }
 
-    private mutating func restartNode(_ index: Int) {
+    private mutating func restartNode(at index: Int) {
         nodes[index].generation += 1
-        nodes[index].machine = Self.makeGossipProtocol(index, nodes[index].generation, parameters, &random)
+        nodes[index].machine = Self.makeGossipProtocol(
+            nodeIndex: index, generation: nodes[index].generation, parameters: parameters, using: &random)
         nodes[index].isRunning = true
         nodes[index].isPlugged = true
         for other in nodes.indices { beliefs[index * nodes.count + other] = Belief() }
-        startNodes([index])
+        startNodes(at: [index])
     }
 
-    private mutating func startNodes(_ indices: [Int]) {
+    private mutating func startNodes(at indices: [Int]) {
         let seeds = nodes.indices.map(Self.address)
-        for index in indices { handle(.join(seeds: seeds), by: index) }
+        for index in indices { handleEvent(.join(seeds: seeds), onNodeAt: index) }
     }
 
     /// Whether every node considers the current generation of every other node alive.
@@ -327,83 +332,91 @@ private struct DetectionCluster {
         now = max(now, next)
         if isArrival {
             deliver(arrivals.pop())
-        } else if parameters.slowness?.stopsTimers == true, isBlocked(ticking) {
+        } else if parameters.slowness?.stopsTimers == true, isIOStalled(onNodeAt: ticking) {
             deadlines[ticking] = nodes[ticking].burst.upperBound
         } else {
             report.ticks += 1
-            handle(.tick, by: ticking)
+            handleEvent(.tick, onNodeAt: ticking)
         }
         return true
     }
 
     private mutating func deliver(_ arrival: consuming Arrival) {
         let index = arrival.to
-        if nodes[index].isRunning, isBlocked(index) {
+        if nodes[index].isRunning, isIOStalled(onNodeAt: index) {
             arrivals.push(arrival, at: nodes[index].burst.upperBound)
         } else if nodes[index].isRunning {
             if arrival.processNumber ?? nodes[index].processNumber == nodes[index].processNumber {
-                handle(arrival.event, by: index)
+                handleEvent(arrival.event, onNodeAt: index)
             }
         } else if case .received(_, let sender) = arrival.event, nodes[index].isPlugged, !drawPacketLoss() {
-            schedule(.portUnreachable(Self.address(index)), to: Int(sender.port), after: drawDelay())
+            schedule(.portUnreachable(Self.address(ofNodeAt: index)), forNodeAt: Int(sender.port), after: drawDelay())
         }
     }
 
-    private mutating func handle(_ event: GossipProtocol.Event, by index: Int) {
+    private mutating func handleEvent(_ event: GossipProtocol.Event, onNodeAt index: Int) {
         report.events += 1
         nodes[index].machine.handle(event, at: now, into: &effects)
         deadlines[index] = nodes[index].machine.nextDeadline
         // Pop the effects instead of iterating, because copying them would take a tenth of the run time.
         if effects.count > 1 { effects.reverse() }
-        while let effect = effects.popLast() { apply(effect, of: index) }
+        while let effect = effects.popLast() { apply(effect, ofNodeAt: index) }
     }
 
-    private mutating func apply(_ effect: consuming GossipProtocol.Effect, of index: Int) {
+    private mutating func apply(_ effect: consuming GossipProtocol.Effect, ofNodeAt index: Int) {
         switch consume effect {
         case .send(let message, let address):
             let receiver = Int(address.port)
             let bytes = message.encodedBytes
             report.datagrams += 1
             report.datagramBytes += UInt64(bytes)
-            addToTrace(UInt64(bitPattern: now.nanoseconds), UInt64(index << 32 | receiver << 16 | bytes))
+            mixIntoTraceHash(
+                time: UInt64(bitPattern: now.nanoseconds), detail: UInt64(index << 32 | receiver << 16 | bytes))
             let delay = Int64.random(in: delay, using: &random)
             if drawPacketLoss() { return }
             // A datagram sent during a burst leaves when the burst ends.
-            let departure = isBlocked(index) ? nodes[index].burst.upperBound : now
-            let event = GossipProtocol.Event.received(message, from: Self.address(index))
+            let departure = isIOStalled(onNodeAt: index) ? nodes[index].burst.upperBound : now
+            let event = GossipProtocol.Event.received(message, from: Self.address(ofNodeAt: index))
             arrivals.push(
                 Arrival(event: event, to: receiver), at: Instant(nanoseconds: departure.nanoseconds + delay))
         case .pushPull(let peer):
             guard let other = nodes.indices.first(where: { nodes[$0].machine.myself == peer }), nodes[other].isRunning
             else { return }
-            let mine = GossipProtocol.Event.merge(nodes[index].machine.fullState(), from: nodes[index].machine.myself)
-            let theirs = GossipProtocol.Event.merge(nodes[other].machine.fullState(), from: peer)
-            schedule(mine, to: other, after: drawDelay())
-            schedule(theirs, to: index, after: drawDelay() + drawDelay())
+            let mine = GossipProtocol.Event.merge(
+                nodes[index].machine.membersForPushPull(), from: nodes[index].machine.myself)
+            let theirs = GossipProtocol.Event.merge(nodes[other].machine.membersForPushPull(), from: peer)
+            schedule(mine, forNodeAt: other, after: drawDelay())
+            schedule(theirs, forNodeAt: index, after: drawDelay() + drawDelay())
         case .declaredDead:
             nodes[index].generation += 1
-            schedule(.restart(Self.identity(index, nodes[index].generation)), to: index, after: .milliseconds(5))
-        case .memberChanged(let record, let was): recordObservedMemberState(record, was: was, by: index)
+            schedule(
+                .restart(Self.nodeID(index: index, generation: nodes[index].generation)), forNodeAt: index,
+                after: .milliseconds(5))
+        case .memberChanged(let record, let was):
+            recordObservedMemberState(record, previousState: was, observedBy: index)
         case .loadChanged, .probeAcknowledged, .nameTaken, .laterGenerationEnded, .left: break
         }
     }
 
-    private mutating func recordObservedMemberState(_ record: MemberRecord, was: MemberState?, by observer: Int) {
+    private mutating func recordObservedMemberState(
+        _ record: MemberRecord, previousState: MemberState?, observedBy observer: Int
+    ) {
         changes += 1
         let subject = Int(record.profile.gossip.port)
         let generation = record.id.generation.rawValue
         beliefs[observer * nodes.count + subject] = Belief(
             generation: generation, state: record.state, isProven: record.isExitProven)
-        addToTrace(
-            UInt64(bitPattern: now.nanoseconds), UInt64(observer << 16 | subject << 8) | UInt64(record.state.rawValue))
+        mixIntoTraceHash(
+            time: UInt64(bitPattern: now.nanoseconds),
+            detail: UInt64(observer << 16 | subject << 8) | UInt64(record.state.rawValue))
         guard nodes[subject].isRunning, generation == nodes[subject].machine.myself.generation.rawValue else { return }
         if record.state == .suspect, !nodes[subject].isSlow { report.falseSuspicions += 1 }
-        guard record.state == .dead, was != .dead else { return }
-        countFalseDeath(subject, generation, by: observer)
+        guard record.state == .dead, previousState != .dead else { return }
+        countFalseDeath(ofNode: subject, generation: generation, declaredBy: observer)
     }
 
     /// Updates the report after `observer` has declared a running member dead. Counts each generation once.
-    private mutating func countFalseDeath(_ subject: Int, _ generation: UInt64, by observer: Int) {
+    private mutating func countFalseDeath(ofNode subject: Int, generation: UInt64, declaredBy observer: Int) {
         let isKnown = countedDeaths[subject].contains(generation << 1)
         if nodes[subject].isSlow {
             if !isKnown { report.deathsOfSlowMembers += 1 }
@@ -421,7 +434,7 @@ private struct DetectionCluster {
     // MARK: Network
 
     /// Schedules an event for the node's current process. The event is dropped if that process crashes first.
-    private mutating func schedule(_ event: GossipProtocol.Event, to index: Int, after delay: Duration) {
+    private mutating func schedule(_ event: GossipProtocol.Event, forNodeAt index: Int, after delay: Duration) {
         arrivals.push(Arrival(event: event, to: index, processNumber: nodes[index].processNumber), at: now + delay)
     }
 
@@ -431,25 +444,25 @@ private struct DetectionCluster {
 
     private mutating func drawDelay() -> Duration { .nanoseconds(Int64.random(in: delay, using: &random)) }
 
-    private mutating func drawDuration(_ range: ClosedRange<Duration>) -> Duration {
+    private mutating func drawDuration(in range: ClosedRange<Duration>) -> Duration {
         .nanoseconds(
             Int64.random(in: range.lowerBound.nanoseconds...range.upperBound.nanoseconds, using: &random))
     }
 
-    private mutating func isBlocked(_ index: Int) -> Bool {
+    private mutating func isIOStalled(onNodeAt index: Int) -> Bool {
         guard nodes[index].isSlow else { return false }
-        while nodes[index].burst.upperBound <= now { scheduleNextBurst(of: index) }
+        while nodes[index].burst.upperBound <= now { scheduleNextIOStall(onNodeAt: index) }
         return nodes[index].burst.contains(now)
     }
 
-    private mutating func scheduleNextBurst(of index: Int) {
+    private mutating func scheduleNextIOStall(onNodeAt index: Int) {
         guard let slowness = parameters.slowness else { return }
         let last = nodes[index].burst.upperBound
-        let start = (last == .distantFuture ? now : last) + drawDuration(slowness.pause)
-        nodes[index].burst = start..<start + drawDuration(slowness.burst)
+        let start = (last == .distantFuture ? now : last) + drawDuration(in: slowness.pause)
+        nodes[index].burst = start..<start + drawDuration(in: slowness.burst)
     }
 
-    private mutating func addToTrace(_ first: UInt64, _ second: UInt64) {
+    private mutating func mixIntoTraceHash(time first: UInt64, detail second: UInt64) {
         report.trace = (report.trace ^ first) &* 0x100_0000_01B3
         report.trace = (report.trace ^ second) &* 0x100_0000_01B3
     }

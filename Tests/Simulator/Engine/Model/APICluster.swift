@@ -21,13 +21,13 @@ package final class APICluster: @unchecked Sendable {
         /// The JSON value at a dot-separated path, without the quotes if the value is a string. Nil if the path does
         /// not exist.
         package subscript(path: String) -> String? {
-            JSONPullParser.value(at: path.split(separator: ".")[...], in: body).map {
+            JSONPullParser.rawValue(atPath: path.split(separator: ".")[...], in: body).map {
                 String(decoding: $0.first == UInt8(ascii: "\"") ? $0.dropFirst().dropLast() : $0, as: UTF8.self)
             }
         }
     }
 
-    /// The task type that `lease` requests.
+    /// The task type that `leaseReadyTasks` requests.
     package static let workType = "work"
 
     package private(set) var world: World
@@ -49,10 +49,12 @@ package final class APICluster: @unchecked Sendable {
         _ = try leaseReadyTasks()
     }
 
-    package func wait(for what: String, upTo limit: Duration = .seconds(20), _ condition: () throws -> Bool) throws {
+    package func wait(
+        for conditionDescription: String, upTo limit: Duration = .seconds(20), _ condition: () throws -> Bool
+    ) throws {
         let deadline = world.now + limit
         while try !condition() {
-            guard world.now < deadline else { throw Failure("timed out waiting for \(what)") }
+            guard world.now < deadline else { throw Failure("timed out waiting for \(conditionDescription)") }
             world.run(for: .milliseconds(40))
         }
     }
@@ -75,41 +77,44 @@ package final class APICluster: @unchecked Sendable {
     private final class ResultBox<Value>: @unchecked Sendable { var value: Value? }
 
     /// Calls a node's service, and runs the simulation until the response arrives.
-    /// - Parameter index: The node to call, or nil to use the running nodes in round-robin order.
+    /// - Parameter nodeIndex: The node to call, or nil to use the running nodes in round-robin order.
     package func callService<Value: Sendable>(
-        at index: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
+        onNodeAt nodeIndex: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) throws -> Value {
         let slot = ResultBox<Value>()
-        selectNode(at: index).callService(body) { slot.value = $0 }
+        selectNode(at: nodeIndex).callService(body) { slot.value = $0 }
         requests += 1
         world.run(until: { slot.value != nil }, atMost: .seconds(20))
         guard let value = slot.value else { throw Failure("a node did not respond") }
         return value
     }
 
-    private func selectNode(at index: Int?) -> SimulatedNode {
-        index.map { world.nodes[$0] } ?? world.runningNodes[requests % world.runningNodes.count]
+    private func selectNode(at nodeIndex: Int?) -> SimulatedNode {
+        nodeIndex.map { world.nodes[$0] } ?? world.runningNodes[requests % world.runningNodes.count]
     }
 
     /// Sends a request to a node's HTTP API, and runs the simulation until the response arrives.
     /// - Parameter token: An API token to authenticate with. If nil, the request has full access.
     package func request(
-        _ method: String, _ path: String, _ body: String = "", at index: Int? = nil, token: String? = nil
+        _ method: String, _ path: String, _ body: String = "", at nodeIndex: Int? = nil, token: String? = nil
     ) throws -> Response {
-        guard let direct = selectNode(at: index).api else { throw Failure("the node is down") }
+        guard let direct = selectNode(at: nodeIndex).api else { throw Failure("the node is down") }
         let api = token == nil ? direct : direct.requiringTokens
         let headers = token.map { ["Authorization": "Bearer \($0)"] } ?? [:]
-        let (status, bytes) = try callService(at: index) { _ in
-            await api.sendRequest(method, path, Array(body.utf8), headers: headers)
+        let (status, bytes) = try callService(onNodeAt: nodeIndex) { _ in
+            await api.sendRequest(method: method, path: path, body: Array(body.utf8), headers: headers)
         }
         return Response(status: status, body: bytes)
     }
 
     /// Leases every ready task of `workType`, without waiting.
-    package func leaseReadyTasks(for duration: Duration = .seconds(600), at index: Int? = nil) throws -> [LeasedTask] {
+    package func leaseReadyTasks(for duration: Duration = .seconds(600), at nodeIndex: Int? = nil) throws
+        -> [LeasedTask]
+    {
         guard let worker = NodeName("worker") else { preconditionFailure("invalid name") }
         let request = LeaseRequest(worker: worker, taskTypes: [Self.workType], limit: 100, leaseDuration: duration)
-        guard case .tasks(let tasks, _) = try callService(at: index, { await $0.workers.leaseTasks(request) }) else {
+        guard case .tasks(let tasks, _) = try callService(onNodeAt: nodeIndex, { await $0.workers.leaseTasks(request) })
+        else {
             return []
         }
         return tasks
@@ -124,10 +129,10 @@ package final class APICluster: @unchecked Sendable {
     }
 
     /// Kills a node and starts it again.
-    package func restartNode(_ index: Int) throws {
-        world.nodes[index].crash(.kill)
+    package func restartNode(_ nodeIndex: Int) throws {
+        world.nodes[nodeIndex].crash(.kill)
         world.run(for: .milliseconds(300))
-        world.nodes[index].start()
+        world.nodes[nodeIndex].start()
         try waitUntilReplicated()
     }
 
@@ -143,7 +148,8 @@ package final class APICluster: @unchecked Sendable {
         return lines
     }
 
-    /// Takes a backup and restores it into a new cluster with an empty Redis, which replaces this one.
+    /// Takes a backup, replaces the simulated cluster with a new, empty cluster, and restores the backup into the new
+    /// cluster.
     package func replaceByRestoredBackup(nodes: Int = 1) throws {
         let lines = try exportBackup()
         var settings = world.settings

@@ -6,16 +6,17 @@ import ApusTaskLedger
 final class ModelComparison {
     private let cluster: APICluster
     private let model: ReferenceModel
-    /// The newest task or workflow of each name.
-    private(set) var ids: [String: TaskID] = [:]  // Bound: the actions of one run.
-    var leases: [String: WorkerLease] = [:]  // Bound: one per entry of `ids`.
+    /// The ID of the newest task or workflow with each name.
+    private(set) var ids: [String: TaskID] = [:]  // Bound: one entry per name in a test run.
+    var leases: [String: WorkerLease] = [:]  // Bound: one lease per entry of `ids`.
 
     init(_ cluster: APICluster, _ model: ReferenceModel) {
         self.cluster = cluster
         self.model = model
     }
 
-    /// Waits until every task has the model's status, then leases exactly what the model allows.
+    /// Waits until every task has the status that the model predicts, and then leases all ready tasks. Throws if a
+    /// status differs, or the leased tasks are not exactly those that the model allows.
     func verifyClusterMatchesModel(within limit: Duration) throws {
         model.applyAutomaticTransitions()
         var difference: String?

@@ -19,7 +19,7 @@ struct ModelGenerator {
     mutating func drawSingleTask() -> ModelTask {
         let task = random.drawBool(percent: 20) ? drawNestedTask() : makeTask(.work)
         if task.kind == .work {
-            addTimer(to: task, mayExpire: true)
+            addRandomDelayOrExpiry(to: task, mayExpire: true)
         } else if random.drawBool(percent: 30) {
             task.expiry = .short(model.nextSequenceNumber())
         }
@@ -34,7 +34,7 @@ struct ModelGenerator {
         return task
     }
 
-    private mutating func addTimer(to task: ModelTask, mayExpire: Bool) {
+    private mutating func addRandomDelayOrExpiry(to task: ModelTask, mayExpire: Bool) {
         switch Int.random(in: 0..<10, using: &random) {
         case 0: task.delay = .long
         case 1, 2: task.delay = .short(model.nextSequenceNumber())
@@ -43,8 +43,8 @@ struct ModelGenerator {
         }
     }
 
-    /// Draws a workflow that has either automatic and nested steps or one deadline, but not both. Nodes run automatic
-    /// and nested steps on their own, which would race with a step that expires at the moment of a retry.
+    /// Draws a random workflow. A workflow with a deadline gets no automatic or nested steps, because nodes run those
+    /// steps on their own, and they would race with a step that expires at the moment of a retry.
     mutating func drawWorkflow() -> ModelWorkflow {
         let workflow = ModelWorkflow(
             "w\(model.nextSequenceNumber())", random.pickWeighted([(.stop, 4), (.continue, 1), (.pause, 1)]))
@@ -56,7 +56,7 @@ struct ModelGenerator {
             step.parents = steps.filter { _ in random.drawBool(percent: 50) }
             let mayExpire = hasDeadline && !steps.contains { $0.expiry.isShort || $0.hasResponseWindow }
             if step.kind == .approval { step.hasResponseWindow = mayExpire }
-            if step.kind == .work { addTimer(to: step, mayExpire: mayExpire) }
+            if step.kind == .work { addRandomDelayOrExpiry(to: step, mayExpire: mayExpire) }
             if random.drawBool(percent: 12) { step.signal = Self.signals.randomElement(using: &random) }
             steps.append(step)
         }
@@ -76,7 +76,8 @@ struct ModelGenerator {
         return workflow
     }
 
-    /// Draws the steps that an `adder` task adds in one run. Each run uses the same refs with different payloads.
+    /// Draws the steps that an `adder` task adds to its workflow in one run. Each run uses the same step names with
+    /// different payloads.
     mutating func drawSteps(addedBy adder: ModelTask) -> [ModelTask] {
         (0..<Int.random(in: 1...2, using: &random)).map { number in
             let step = ModelTask("\(adder.name)-\(number)", .work, payload: model.nextSequenceNumber())
@@ -93,11 +94,12 @@ extension ModelTask {
 
     /// Returns the JSON with which a client submits the task.
     ///
-    /// - Parameter reference: Returns the string by which `depends_on` refers to a parent.
-    func json(reference: (ModelTask) -> String = \.name) -> String {
+    /// - Parameter parentReference: Returns the string by which `depends_on` refers to a parent.
+    func submissionJSON(parentReference: (ModelTask) -> String = \.name) -> String {
         var fields = [#""queue": "\#(queue)", "metadata": {"name": "\#(name)"}"#, typeAndPayload]
         if workflow != nil { fields.append(#""ref": "\#(name)""#) }
-        let dependencies = parents.map { #""\#(reference($0))""# } + (signal.map { [#"{"signal": "\#($0)"}"#] } ?? [])
+        let dependencies =
+            parents.map { #""\#(parentReference($0))""# } + (signal.map { [#"{"signal": "\#($0)"}"#] } ?? [])
         if !dependencies.isEmpty {
             fields.append(
                 #""depends_on": [\#(dependencies.joined(separator: ","))], "on_dependency_failure": "cancel""#)

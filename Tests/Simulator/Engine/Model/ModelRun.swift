@@ -62,11 +62,11 @@ package final class ModelRun {
 
     private func performRandomAction() throws {
         let began = cluster.world.now
-        // No timer may fire in the middle of an action.
+        // Let old timers fire first, because a timer must not fire in the middle of an action.
         var action: Action? = timersSince.map { began - $0 > .seconds(2) } == true ? .advanceTime : nil
         repeat {
             action = action ?? generator.random.pickWeighted(Action.allCases.map { ($0, $0.weight) })
-            if let chosen = action, try perform(chosen) { break }
+            if let chosen = action, try performIfPossible(chosen) { break }
             action = nil
         } while true
         try comparison.verifyClusterMatchesModel(
@@ -78,82 +78,88 @@ package final class ModelRun {
         }
     }
 
-    private func pickTask(_ isEligible: (ModelTask) -> Bool) -> ModelTask? {
+    private func pickRandomTask(where isEligible: (ModelTask) -> Bool) -> ModelTask? {
         model.tasks.filter(isEligible).randomElement(using: &generator.random)
     }
 
     private func taskID(named name: String) -> String { comparison.ids[name]?.description ?? "unknown" }
 
-    /// Sends a request that must succeed, or must be rejected with 409 if `succeeds` is false.
+    /// Sends an HTTP request to the cluster. Throws unless the status is a success, or is 409 when `expectsSuccess` is
+    /// false.
     @discardableResult
-    private func send(_ method: String, _ path: String, _ body: String = "", succeeds: Bool = true, _ note: String = "")
+    private func sendRequest(
+        _ method: String, _ path: String, _ body: String = "", expectsSuccess: Bool = true, logNote note: String = ""
+    )
         throws -> APICluster.Response
     {
         log.append("\(method) \(path) \(body) \(note)")
         let response = try cluster.request(method, path, body)
-        guard succeeds ? response.status < 300 : response.status == 409 else {
-            throw APICluster.Failure("expected \(succeeds ? "success" : "409"), got \(response.text)")
+        guard expectsSuccess ? response.status < 300 : response.status == 409 else {
+            throw APICluster.Failure("expected \(expectsSuccess ? "success" : "409"), got \(response.text)")
         }
         return response
     }
 
     /// Applies an action to the cluster and the model. Returns false if the action is not possible in the current
     /// state.
-    private func perform(_ action: Action) throws -> Bool {
+    private func performIfPossible(_ action: Action) throws -> Bool {
         switch action {
         case .submitTask:
             let task = generator.drawSingleTask()
-            try send("POST", "/api/tasks", task.json { taskID(named: $0.name) })
+            try sendRequest("POST", "/api/tasks", task.submissionJSON { taskID(named: $0.name) })
             _ = model.submit(task)
         case .submitWorkflow:
             guard model.roots.count(where: { !$0.status.isFinal }) < 2 else { return false }
             let workflow = generator.drawWorkflow()
-            let steps = workflow.steps.map { $0.json() }.joined(separator: ",\n    ")
-            try send(
+            let steps = workflow.steps.map { $0.submissionJSON() }.joined(separator: ",\n    ")
+            try sendRequest(
                 "POST", "/api/workflows",
                 #"{"name": "\#(workflow.name)", "on_task_failure": "\#(workflow.policy)", "tasks": [\#(steps)]}"#)
             model.roots.append(workflow)
-        case .submitNestedAndCancel: try submitNestedAndCancel()
+        case .submitNestedAndCancel: try submitAndCancelNestedWorkflow()
         case .complete, .fail:
-            guard let task = pickTask({ $0.status == .running }) else { return false }
+            guard let task = pickRandomTask(where: { $0.status == .running }) else { return false }
             try finishTask(task, succeeding: action == .complete)
         case .approve:
-            guard let task = pickTask({ $0.kind == .approval && model.isReady($0) }) else { return false }
+            guard let task = pickRandomTask(where: { $0.kind == .approval && model.isReady($0) }) else { return false }
             let result = "\(1000 + model.nextSequenceNumber())"
-            try send("POST", "/api/tasks/\(taskID(named: task.name))/complete", #"{"result": \#(result)}"#, task.name)
-            model.finish(task, .completed, result: result)
+            try sendRequest(
+                "POST", "/api/tasks/\(taskID(named: task.name))/complete", #"{"result": \#(result)}"#,
+                logNote: task.name)
+            model.finish(task, as: .completed, result: result)
         case .signal:
             let (name, value) = (
                 ModelGenerator.signals.randomElement(using: &generator.random) ?? "",
                 "\(1000 + model.nextSequenceNumber())"
             )
-            let response = try send("POST", "/api/signals/\(name)", value)
+            let response = try sendRequest("POST", "/api/signals/\(name)", value)
             guard response["recorded"] == "\(model.signals[name] == nil)" else {
                 throw APICluster.Failure("sending the signal returned \(response.text)")
             }
             model.signals[name] = model.signals[name] ?? value
-        case .cancelTask, .cancelWorkflow, .cancelQueue, .cancelSignals: return try performCancelAction(action)
-        case .retryTask, .retryWorkflow, .retryByFilter, .retryByIDs: return try performRetryAction(action)
+        case .cancelTask, .cancelWorkflow, .cancelQueue, .cancelSignals: return try performCancelIfPossible(action)
+        case .retryTask, .retryWorkflow, .retryByFilter, .retryByIDs: return try performRetryIfPossible(action)
         case .advanceTime:
             guard model.hasTimers else { return false }
             log.append("advance time")
             cluster.world.run(for: .seconds(ModelTask.shortSeconds) + .milliseconds(100))
-            model.advanceTime()
+            model.fireShortTimers()
             timersSince = nil
         case .failover:
             guard !model.hasTimers else { return false }
             log.append("kill and restart a node")
             try cluster.restartNode(Int.random(in: cluster.world.nodes.indices, using: &generator.random))
-            // Wait out the new owner's fencing delay.
+            // Wait until the new owner may start tasks, which is delayed after a failover.
             cluster.world.run(for: .seconds(3))
         case .restore:
             // A task that loses its lease after its deadline may expire or be cancelled, whichever comes first.
-            guard !model.hasTimers, pickTask({ $0.status == .running && $0.expiry == .elapsed }) == nil else {
+            guard !model.hasTimers, pickRandomTask(where: { $0.status == .running && $0.expiry == .elapsed }) == nil
+            else {
                 return false
             }
             log.append("back up, and restore into a new cluster")
-            // With several nodes, restored tasks would learn their parents' outcomes only every
-            // `Limits.parentPollInterval`.
+            // Restore into one node, because with several nodes a restored task would poll for its parents' outcomes
+            // only every `Limits.parentPollInterval`.
             try cluster.replaceByRestoredBackup(nodes: 1)
 
             model.dropAllLeases()
@@ -163,11 +169,11 @@ package final class ModelRun {
 
     /// Submits a nested workflow task and cancels it. The cancellation arrives before, during or after the attempt that
     /// submits the workflow.
-    private func submitNestedAndCancel() throws {
+    private func submitAndCancelNestedWorkflow() throws {
         let task = generator.drawNestedTask()
-        let id = try send("POST", "/api/tasks", task.json())["id"] ?? ""
+        let id = try sendRequest("POST", "/api/tasks", task.submissionJSON())["id"] ?? ""
         cluster.world.run(for: .microseconds(generator.random.drawLogUniform(in: 1...20_000)))
-        try send("DELETE", "/api/tasks/\(id)")
+        try sendRequest("DELETE", "/api/tasks/\(id)")
         _ = model.submit(task)
         model.applyAutomaticTransitions()
         model.cancel(task)
@@ -180,9 +186,10 @@ package final class ModelRun {
         if succeeding, task.kind == .adder, let workflow = task.workflow, !workflow.status.isFinal {
             let steps = generator.drawSteps(addedBy: task)
             let body =
-                #"{"added_by": "\#(taskID(named: task.name))", "tasks": [\#(steps.map { $0.json() }.joined(separator: ","))]}"#
-            try send(
-                "POST", "/api/workflows/\(taskID(named: workflow.name))/tasks", body, succeeds: workflow.acceptsSteps)
+                #"{"added_by": "\#(taskID(named: task.name))", "tasks": [\#(steps.map { $0.submissionJSON() }.joined(separator: ","))]}"#
+            try sendRequest(
+                "POST", "/api/workflows/\(taskID(named: workflow.name))/tasks", body,
+                expectsSuccess: workflow.acceptsSteps)
             if workflow.acceptsSteps { workflow.steps += steps }
         }
         log.append("\(succeeding ? "complete" : "fail") \(task.name)")
@@ -192,51 +199,55 @@ package final class ModelRun {
             succeeding
                 ? .completed(Array(result.utf8))
                 : .failed(TaskFailure(type: "test", message: "failed", isRetryable: false)))
-        model.finish(task, succeeding ? .completed : .failed, result: succeeding ? result : nil)
+        model.finish(task, as: succeeding ? .completed : .failed, result: succeeding ? result : nil)
     }
 
-    private func performCancelAction(_ action: Action) throws -> Bool {
+    private func performCancelIfPossible(_ action: Action) throws -> Bool {
         switch action {
         case .cancelTask:
-            guard let task = pickTask({ !$0.status.isFinal }) else { return false }
-            try send("DELETE", "/api/tasks/\(taskID(named: task.name))", succeeds: model.cancel(task), task.name)
+            guard let task = pickRandomTask(where: { !$0.status.isFinal }) else { return false }
+            try sendRequest(
+                "DELETE", "/api/tasks/\(taskID(named: task.name))", expectsSuccess: model.cancel(task),
+                logNote: task.name)
         case .cancelWorkflow:
             guard let workflow = model.roots.randomElement(using: &generator.random) else { return false }
-            try send(
-                "DELETE", "/api/workflows/\(taskID(named: workflow.name))", succeeds: !workflow.status.isFinal,
-                workflow.name)
+            try sendRequest(
+                "DELETE", "/api/workflows/\(taskID(named: workflow.name))", expectsSuccess: !workflow.status.isFinal,
+                logNote: workflow.name)
             if !workflow.status.isFinal { workflow.isCancelRequested = true }
         case .cancelQueue:
-            try send("DELETE", "/api/tasks?queue=singles")
+            try sendRequest("DELETE", "/api/tasks?queue=singles")
             for task in model.singles { model.cancel(task) }
         default:
-            try send("DELETE", "/api/tasks?queue=signals")
-            model.cancelSignals()
+            try sendRequest("DELETE", "/api/tasks?queue=signals")
+            model.cancelTasksAwaitingSignals()
         }
         return true
     }
 
-    private func performRetryAction(_ action: Action) throws -> Bool {
+    private func performRetryIfPossible(_ action: Action) throws -> Bool {
         switch action {
         case .retryTask:
             // Exclude steps of a cancelled nested workflow, because after such a retry the workflow may either restart
             // or continue.
-            let task = pickTask {
+            let task = pickRandomTask {
                 $0.status.isUnsuccessful && $0.kind != .compensation
                     && ($0.workflow?.startingTask == nil || $0.workflow?.status != .cancelled)
             }
             guard let task else { return false }
-            try send("POST", "/api/tasks/\(taskID(named: task.name))/retry", succeeds: model.retry(task), task.name)
+            try sendRequest(
+                "POST", "/api/tasks/\(taskID(named: task.name))/retry", expectsSuccess: model.retry(task),
+                logNote: task.name)
         case .retryWorkflow:
             guard let workflow = model.roots.filter(\.hasFailure).randomElement(using: &generator.random) else {
                 return false
             }
-            try send(
-                "POST", "/api/workflows/\(taskID(named: workflow.name))/retry", succeeds: model.retry(workflow),
-                workflow.name)
+            try sendRequest(
+                "POST", "/api/workflows/\(taskID(named: workflow.name))/retry", expectsSuccess: model.retry(workflow),
+                logNote: workflow.name)
         default:
             guard
-                let queue = pickTask({
+                let queue = pickRandomTask(where: {
                     $0.status == .failed && $0.kind != .compensation && $0.workflow?.startingTask == nil
                 })?.queue
             else { return false }
@@ -244,10 +255,10 @@ package final class ModelRun {
                 $0.status == .failed && $0.queue == queue
             }.sorted { $0.endedAt < $1.endedAt }
             let ids = deadLetters.map { #""\#(taskID(named: $0.name))""# }.joined(separator: ",")
-            try send(
+            try sendRequest(
                 "POST", "/api/dead-letters/retry",
                 action == .retryByIDs ? #"{"ids": [\#(ids)]}"# : #"{"queue": "\#(queue)"}"#,
-                "\(deadLetters.map(\.name))")
+                logNote: "\(deadLetters.map(\.name))")
             for deadLetter in deadLetters where deadLetter.status == .failed { model.retry(deadLetter) }
         }
         return true

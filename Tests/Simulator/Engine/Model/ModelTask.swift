@@ -1,4 +1,5 @@
-/// A timer in the reference model. All short timers have the same length, and fire only together, in `advanceTime`.
+/// A timer in the reference model. All short timers have the same length, and fire together in
+/// `ReferenceModel.fireShortTimers`.
 enum ModelTimer: Equatable {
     case none
     /// A timer of a few seconds. The value orders the timers by their start.
@@ -15,7 +16,7 @@ enum ModelStatus: String {
     var isUnsuccessful: Bool { isFinal && self != .completed }
 }
 
-/// A task in the reference model. Workflows own their steps, and the references back are unowned.
+/// A task in the reference model. A workflow owns its steps, and a step refers to its workflow weakly.
 final class ModelTask {
     enum Kind: Equatable {
         /// A task that the test's worker runs.
@@ -56,7 +57,7 @@ final class ModelTask {
     var hasResponseWindow = false
     weak var workflow: ModelWorkflow?
     weak var addedBy: ModelTask?
-    /// For a compensation, the step that it undoes.
+    /// The step that this compensation task undoes. Nil for other kinds of task.
     weak var undoes: ModelTask?
 
     var run = 1

@@ -5,8 +5,9 @@ final class ReferenceModel {
     var singles: [ModelTask] = []
     /// Workflows that a client has submitted.
     var roots: [ModelWorkflow] = []
-    var signals: [String: String] = [:]  // Bound: the signal names that the test uses.
-    /// The unfinished tasks that have the unique key, in the order in which they run.
+    var signals: [String: String] = [:]  // Bound: one entry per signal name in the test.
+    /// The unfinished tasks that have a unique key, in the order in which they run. All such tasks in the test share
+    /// one key.
     private var uniqueKeyTasks: [ModelTask] = []
     private var clock = 0
 
@@ -47,7 +48,7 @@ final class ReferenceModel {
         return true
     }
 
-    func finish(_ task: ModelTask, _ status: ModelStatus, result: String? = nil) {
+    func finish(_ task: ModelTask, as status: ModelStatus, result: String? = nil) {
         task.status = status == .failed && task.currentRun.isCancelRequested ? .cancelled : status
         (task.currentRun.result, task.endedAt) = (result, nextSequenceNumber())
         uniqueKeyTasks.removeAll { $0 === task }
@@ -55,19 +56,21 @@ final class ReferenceModel {
         if let nested = task.nestedWorkflow, !nested.status.isFinal { nested.isCancelRequested = true }
     }
 
-    /// Cancels a task, and returns whether the API request must succeed.
+    /// Cancels a task. Returns true if the cluster must accept the same request, and false if it must reject the
+    /// request.
     @discardableResult
     func cancel(_ task: ModelTask) -> Bool {
         guard !task.status.isFinal else { return false }
-        if task.status == .running { task.currentRun.isCancelRequested = true } else { finish(task, .cancelled) }
+        if task.status == .running { task.currentRun.isCancelRequested = true } else { finish(task, as: .cancelled) }
         return true
     }
 
-    func cancelSignals() {
+    func cancelTasksAwaitingSignals() {
         for task in tasks where task.signal.map({ signals[$0] == nil }) == true { cancel(task) }
     }
 
-    /// Retries a task, and returns whether the API request must succeed.
+    /// Retries a task. Returns true if the cluster must accept the same request, and false if it must reject the
+    /// request.
     @discardableResult
     func retry(_ task: ModelTask) -> Bool {
         guard task.status.isUnsuccessful else { return false }
@@ -88,7 +91,8 @@ final class ReferenceModel {
         return true
     }
 
-    /// Retries a workflow, and returns whether the API request must succeed.
+    /// Retries a workflow. Returns true if the cluster must accept the same request, and false if it must reject the
+    /// request.
     func retry(_ workflow: ModelWorkflow) -> Bool {
         let isRetryableEnd = workflow.status == .failed || workflow.status == .cancelled && workflow.startingTask != nil
         guard isRetryableEnd || workflow.acceptsSteps && workflow.hasFailure && workflow.compensations.isEmpty else {
@@ -123,7 +127,7 @@ final class ReferenceModel {
     }
 
     /// Fires all short timers in the order of their starts.
-    func advanceTime() {
+    func fireShortTimers() {
         for task in tasks where task.delay.isShort { task.delay = .elapsed }
         let timers = tasks.compactMap { task in if case .short(let start) = task.expiry { (start, task) } else { nil } }
         for (_, task) in timers.sorted(by: { $0.0 < $1.0 }) {
@@ -135,7 +139,7 @@ final class ReferenceModel {
     /// Ends all running attempts, because a cluster restored from a backup has no leases.
     func dropAllLeases() {
         for task in tasks where task.status == .running {
-            if task.currentRun.isCancelRequested { finish(task, .cancelled) } else { task.status = .waiting }
+            if task.currentRun.isCancelRequested { finish(task, as: .cancelled) } else { task.status = .waiting }
         }
     }
 
@@ -149,24 +153,26 @@ final class ReferenceModel {
     private func applyNextTransition(to task: ModelTask) -> Bool {
         guard task.status == .waiting else { return false }
         if task.expiry == .elapsed {
-            finish(task, .expired)
+            finish(task, as: .expired)
         } else if (task.parents + groupMembers(joinedBy: task)).contains(where: \.status.isUnsuccessful) {
-            finish(task, .cancelled)
+            finish(task, as: .cancelled)
         } else if !isReady(task) {
             return false
         } else if task.kind == .automatic {
-            finish(task, .completed, result: "\(task.run)")
+            finish(task, as: .completed, result: "\(task.run)")
         } else if task.hasResponseWindow, task.expiry == .none {
             task.expiry = .short(nextSequenceNumber())
         } else if case .nested(let count, let hasCompensation) = task.kind {
-            return applyNextTransition(toNested: task, steps: count, hasCompensation: hasCompensation)
+            return applyNextTransition(toNestedWorkflowTask: task, stepCount: count, hasCompensation: hasCompensation)
         } else {
             return false
         }
         return true
     }
 
-    private func applyNextTransition(toNested task: ModelTask, steps count: Int, hasCompensation: Bool) -> Bool {
+    private func applyNextTransition(toNestedWorkflowTask task: ModelTask, stepCount count: Int, hasCompensation: Bool)
+        -> Bool
+    {
         guard let nested = task.nestedWorkflow else {
             let nested = ModelWorkflow(task.name + ".flow", .stop)
             for number in 0..<count {
@@ -181,9 +187,9 @@ final class ReferenceModel {
         }
         guard nested.status.isFinal else { return false }
         if nested.status == .completed {
-            finish(task, .completed)
+            finish(task, as: .completed)
         } else if task.currentRun.hasStartedWorkflow {
-            finish(task, .failed)
+            finish(task, as: .failed)
         } else {
             task.currentRun.hasStartedWorkflow = retry(nested)
         }
@@ -194,7 +200,7 @@ final class ReferenceModel {
         guard !workflow.status.isFinal else { return false }
         if workflow.policy == .stop, workflow.hasFailure { workflow.isFailing = true }
         if !workflow.acceptsSteps, let step = workflow.steps.first(where: { $0.status == .waiting }) {
-            finish(step, .cancelled)
+            finish(step, as: .cancelled)
             return true
         }
         guard (workflow.steps + workflow.compensations).allSatisfy(\.status.isFinal) else { return false }

@@ -41,8 +41,8 @@ package struct PlanOption: Sendable {
         return Int(text).flatMap { range.contains($0) ? $0 : nil }
     }
 
-    /// The generator labels that differ from their option's name. A label determines the value that each seed draws, so
-    /// a renamed option keeps its label here, and known seeds still reproduce their runs.
+    /// The label that seeds an option's random generator, for the options whose label is not their name. Changing a
+    /// label would change the value that every seed draws, so a renamed option keeps its old label here.
     private static let seedLabels = [
         "fault-percent": "share",
         "early-faults": "early",
@@ -214,8 +214,8 @@ package struct PlanOption: Sendable {
             PlanOption(style.rawValue, "task weight: \(style.meaning)", style.weights, in: 0...1000)
         }
 
-    /// The weights of the fault kinds. A run enables about half of the kinds, because all kinds together would hide
-    /// each other's effects (swarm testing: Groce et al., ISSTA 2012).
+    /// The options that set the weight of each fault kind. A run enables about half of the kinds, because all kinds
+    /// together would hide each other's effects (swarm testing: Groce et al., ISSTA 2012).
     private static let faults = FaultKind.allCases.map { kind in
         PlanOption(
             kind.rawValue, "fault weight: \(kind.meaning)", [(0, 1), (kind.weight, 1)], in: 0...1000)
@@ -245,7 +245,8 @@ package struct PlanOptions: Sendable, Hashable {
 }
 
 extension SeededGenerator {
-    /// Creates a generator whose sequence is independent for each label.
+    /// Creates a generator from a seed and a label. Different labels give independent random sequences for the same
+    /// seed.
     init(seed: UInt64, for label: String) {
         var hash: UInt64 = 0xcbf2_9ce4_8422_2325
         for byte in label.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01b3 }
@@ -266,7 +267,8 @@ extension SeededGenerator {
 
     mutating func drawBool(percent: Int) -> Bool { Int.random(in: 0..<100, using: &self) < percent }
 
-    /// Returns a random number in `range`, such that each doubling of the value is equally likely.
+    /// Returns a random number in `range` with an approximately log-uniform distribution: 1, 2-3, 4-7 and so on are
+    /// equally likely.
     mutating func drawLogUniform(in range: ClosedRange<Int>) -> Int {
         precondition(range.lowerBound > 0)
         var low = range.lowerBound

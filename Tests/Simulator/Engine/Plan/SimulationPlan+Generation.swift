@@ -27,7 +27,7 @@ extension SimulationPlan {
                 joined += 1
                 if joined > joins { continue }
             }
-            faults.append(drawFault(kind, number, at, &random))
+            faults.append(drawFault(kind, number: number, atMilliseconds: at, using: &random))
         }
         drawRareFaults()
     }
@@ -42,13 +42,13 @@ extension SimulationPlan {
                 continue
             }
             let at = Int.random(in: 0..<faultMilliseconds, using: &random)
-            faults.append(drawFault(kind, 10_000 + faults.count, at, &random))
+            faults.append(drawFault(kind, number: 10_000 + faults.count, atMilliseconds: at, using: &random))
         }
         faults.sort { ($0.at, $0.number) < ($1.at, $1.number) }
     }
 
     private func drawFault(
-        _ kind: FaultKind, _ number: Int, _ at: Int, _ random: inout SeededGenerator
+        _ kind: FaultKind, number: Int, atMilliseconds at: Int, using random: inout SeededGenerator
     ) -> Fault {
         let node = Int.random(in: 0..<nodes, using: &random)
         let other = nodes > 1 ? (node + Int.random(in: 1..<nodes, using: &random)) % nodes : 0
@@ -92,7 +92,7 @@ extension SimulationPlan {
         var tasks = 0
         var work = 0.0
         while tasks < wanted, hasStyles {
-            var operation = drawOperation(.submit, time, &random)
+            var operation = drawOperation(.submit, withinMilliseconds: time, using: &random)
             let size = Int.random(in: 0..<100, using: &random)
             operation.count =
                 size < 60
@@ -104,15 +104,15 @@ extension SimulationPlan {
             operation.isPrioritized = random.drawBool(percent: 50)
             if operation.count == 1, random.drawBool(percent: 25) { operation.kind = .submitAndWait }
             tasks += operation.count
-            work += Double(operation.count) * Self.meanRunSeconds(operation.style)
+            work += Double(operation.count) * Self.meanRunSeconds(of: operation.style)
             operations.append(operation)
         }
-        // Each poison task crashes its node several times. With one replica, no other node can count those crashes, so
-        // that case is always tested.
+        // Always test poison tasks when there is only one replica, because no other node can then count the crashes
+        // that they cause.
         let poison = TaskStyle.poison.rawValue
         if options[poison] > 0 || copies == 1 && forced[poison] == nil {
             for _ in 0..<Int.random(in: 1...2, using: &random) {
-                var operation = drawOperation(.submit, faultMilliseconds * 2 / 3, &random)
+                var operation = drawOperation(.submit, withinMilliseconds: faultMilliseconds * 2 / 3, using: &random)
                 operation.count = 1
                 operation.style = .poison
                 operations.append(operation)
@@ -120,88 +120,93 @@ extension SimulationPlan {
         }
         let lookups = options["lookups"] * time / 60_000
         let kinds: [(value: Operation.Kind, weight: Int)] = [(.lookup, 10), (.wait, 5), (.cancel, 4), (.status, 1)]
-        for _ in 0..<lookups { operations.append(drawOperation(random.pickWeighted(kinds), time, &random)) }
-        work += drawLargeBatches()
-        drawChangesAndWorkflows(time)
-        drawBulkCancels(time)
-        drawListOperations(time)
-        drawBackups(time)
-        drawKeyedSubmissions(time)
+        for _ in 0..<lookups {
+            operations.append(drawOperation(random.pickWeighted(kinds), withinMilliseconds: time, using: &random))
+        }
+        work += addLargeBatchesReturningWorkSeconds()
+        drawChangesAndWorkflows(withinMilliseconds: time)
+        drawBulkCancels(withinMilliseconds: time)
+        drawListOperations(withinMilliseconds: time)
+        drawBackups(withinMilliseconds: time)
+        drawKeyedSubmissions(withinMilliseconds: time)
         drawSettingsChanges()
         drawScheduleChanges()
-        drawTopicOperations(time)
-        drawEarlierStateQueries(time)
+        drawTopicOperations(withinMilliseconds: time)
+        drawEarlierStateQueries(withinMilliseconds: time)
         drawRequestsToIsolatedNodes()
         operations.sort { ($0.at, $0.salt) < ($1.at, $1.salt) }
         for index in operations.indices { operations[index].number = index }
-        drawScenarios(time)
+        drawScenarios(withinMilliseconds: time)
         // Scale the work to a third of the cluster's capacity.
         let capacity = Double(nodes * options["slots"]) * Double(time) / 1000 / 3
         workPercent = min(100, max(1, Int(100 * capacity / max(work, 1))))
     }
 
-    /// Adds more tasks, dead letters and keys at once than fit in one record or message. Returns the run time of these
-    /// tasks in seconds.
-    private mutating func drawLargeBatches() -> Double {
+    /// Adds batches with more tasks, dead letters and idempotency keys than fit in one record or message. Returns the
+    /// total time for which these tasks occupy slots, in seconds.
+    private mutating func addLargeBatchesReturningWorkSeconds() -> Double {
         guard options["tasks-per-step"] == Limits.tasksPerStep else { return 0 }
         var random = SeededGenerator(seed: seed, for: "crowds of the run")
         let count = Limits.partCount + 200
         for (style, hasKeys) in [(TaskStyle.failsPermanently, false), (.quick, true)] {
-            var batch = drawOperation(.submit, faultMilliseconds / 4, &random)
+            var batch = drawOperation(.submit, withinMilliseconds: faultMilliseconds / 4, using: &random)
             batch.count = count
             batch.style = style
             batch.hasKeys = hasKeys
             operations.append(batch)
         }
         for _ in 0..<4 {
-            var bulkChange = drawOperation(.bulkChange, faultMilliseconds / 2, &random)
+            var bulkChange = drawOperation(.bulkChange, withinMilliseconds: faultMilliseconds / 2, using: &random)
             bulkChange.at += faultMilliseconds / 3
             operations.append(bulkChange)
         }
-        return Double(count) * (2 * Self.meanRunSeconds(.failsPermanently) + Self.meanRunSeconds(.quick))
+        return Double(count) * (2 * Self.meanRunSeconds(of: .failsPermanently) + Self.meanRunSeconds(of: .quick))
     }
 
     /// Adds task changes and workflow submissions. Both use their own random generators, so that they do not change the
     /// rest of the plan.
-    private mutating func drawChangesAndWorkflows(_ time: Int) {
+    private mutating func drawChangesAndWorkflows(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "wishes of the run")
         let kinds: [(value: Operation.Kind, weight: Int)] = [
             (.change, 8), (.retry, 6), (.diagnosis, 4), (.bulkChange, 1), (.purge, 1),
         ]
         for _ in 0..<options["changes"] * time / 60_000 {
-            operations.append(drawOperation(random.pickWeighted(kinds), time, &random))
+            operations.append(drawOperation(random.pickWeighted(kinds), withinMilliseconds: time, using: &random))
         }
         var others = SeededGenerator(seed: seed, for: "workflows of the run")
         for _ in 0..<options["workflows"] * time / 60_000 {
-            operations.append(drawOperation(.workflow, time, &others))
+            operations.append(drawOperation(.workflow, withinMilliseconds: time, using: &others))
         }
     }
 
-    /// Adds bulk cancellations. There are few, because cancelled tasks do not exercise completion.
-    private mutating func drawBulkCancels(_ time: Int) {
+    /// Adds bulk cancellations to the plan. They are kept rare, because a cancelled task does not test the completion
+    /// path.
+    private mutating func drawBulkCancels(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "recalls of the run")
         for _ in 0..<(options["changes"] * time / 60_000 + 19) / 20 {
-            operations.append(drawOperation(.bulkCancel, time, &random))
+            operations.append(drawOperation(.bulkCancel, withinMilliseconds: time, using: &random))
         }
     }
 
-    private mutating func drawListOperations(_ time: Int) {
+    private mutating func drawListOperations(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "lists of the run")
         for _ in 0..<(options["lookups"] * time / 60_000 + 3) / 4 {
-            operations.append(drawOperation(.list, time, &random))
+            operations.append(drawOperation(.list, withinMilliseconds: time, using: &random))
         }
     }
 
     /// Adds at most two backups, because each backup reads all tasks.
-    private mutating func drawBackups(_ time: Int) {
+    private mutating func drawBackups(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "backups of the run")
-        for _ in 0..<min(2, options["lookups"]) { operations.append(drawOperation(.export, time, &random)) }
+        for _ in 0..<min(2, options["lookups"]) {
+            operations.append(drawOperation(.export, withinMilliseconds: time, using: &random))
+        }
     }
 
-    private mutating func drawKeyedSubmissions(_ time: Int) {
+    private mutating func drawKeyedSubmissions(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "keys of the run")
         for _ in 0..<options["keyed"] * time / 60_000 {
-            var operation = drawOperation(.submitKeyed, time, &random)
+            var operation = drawOperation(.submitKeyed, withinMilliseconds: time, using: &random)
             operation.count = 1
             operation.style = random.pickWeighted([(.quick, 8), (.flaky, 2), (.once, 2), (.failing, 1), (.delayed, 1)])
             operations.append(operation)
@@ -213,12 +218,13 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: seed, for: "settings of the run")
         let kinds: [(value: Operation.Kind, weight: Int)] = [(.pause, 3), (.set, 2), (.limit, 4)]
         for _ in 0..<options["settings"] * faultMilliseconds / 60_000 {
-            var operation = drawOperation(random.pickWeighted(kinds), faultMilliseconds, &random)
+            var operation = drawOperation(
+                random.pickWeighted(kinds), withinMilliseconds: faultMilliseconds, using: &random)
             operation.queue = Int.random(in: 0..<options["queues"], using: &random)
             operations.append(operation)
             guard operation.kind == .limit, random.drawBool(percent: 40) else { continue }
             // Add a burst of long tasks, because the normal load rarely reaches the limit.
-            var burst = drawOperation(.submit, faultMilliseconds, &random)
+            var burst = drawOperation(.submit, withinMilliseconds: faultMilliseconds, using: &random)
             burst.at = min(faultMilliseconds - 1, operation.at + random.drawLogUniform(in: 300...4000))
             burst.queue = operation.queue
             burst.style = .long
@@ -231,35 +237,35 @@ extension SimulationPlan {
     private mutating func drawScheduleChanges() {
         var random = SeededGenerator(seed: seed, for: "schedules of the run")
         for _ in 0..<options["schedules"] * (1 + faultMilliseconds / 60_000) {
-            operations.append(drawOperation(.schedule, faultMilliseconds, &random))
+            operations.append(drawOperation(.schedule, withinMilliseconds: faultMilliseconds, using: &random))
         }
     }
 
-    /// Adds the operations of `ScenarioClients`. Must be called after the other operations are numbered, because those
-    /// numbers identify their tasks.
-    private mutating func drawScenarios(_ time: Int) {
+    /// Adds the operations of `ScenarioClients`. Must be called after the other operations are numbered, so that adding
+    /// scenarios does not change the numbers from which tasks get their serial numbers.
+    private mutating func drawScenarios(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "errands of the run")
         for _ in 0..<options["scenarios"] * time / 60_000 {
-            var operation = drawOperation(.scenario, time, &random)
+            var operation = drawOperation(.scenario, withinMilliseconds: time, using: &random)
             operation.number = operations.count
             operations.append(operation)
         }
     }
 
-    private mutating func drawEarlierStateQueries(_ time: Int) {
+    private mutating func drawEarlierStateQueries(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "pasts of the run")
         for _ in 0..<options["history-queries"] * time / 60_000 {
-            operations.append(drawOperation(.earlierState, time, &random))
+            operations.append(drawOperation(.earlierState, withinMilliseconds: time, using: &random))
         }
     }
 
-    /// Adds submissions to a node just after the node is isolated. The node's permit stays valid for a while, and its
-    /// pending requests outlast the permit.
+    /// Adds submissions that go to a node just after a fault has isolated it. The node's permit to start tasks is still
+    /// valid at that point, and expires while the requests are pending.
     private mutating func drawRequestsToIsolatedNodes() {
         var random = SeededGenerator(seed: seed, for: "requests before comebacks")
         for fault in faults where fault.kind == .isolateThenRestartOthers {
             for _ in 0..<Int.random(in: 1...4, using: &random) {
-                var operation = drawOperation(.submit, faultMilliseconds, &random)
+                var operation = drawOperation(.submit, withinMilliseconds: faultMilliseconds, using: &random)
                 operation.at = min(faultMilliseconds - 1, fault.at + random.drawLogUniform(in: 1...2500))
                 operation.node = fault.node
                 operation.count = 1
@@ -270,18 +276,19 @@ extension SimulationPlan {
 
     /// Adds subscription changes and messages. Some subscriptions are created early, so that most messages have a
     /// subscriber.
-    private mutating func drawTopicOperations(_ time: Int) {
+    private mutating func drawTopicOperations(withinMilliseconds time: Int) {
         guard options["topics"] > 0 else { return }
         var random = SeededGenerator(seed: seed, for: "topics of the run")
         let messages = max(1, options["topics"] * time / 60_000)
         for number in 0..<4 + messages / 3 {
-            operations.append(drawOperation(.subscribe, number < 4 ? min(10_000, time) : time, &random))
+            operations.append(
+                drawOperation(.subscribe, withinMilliseconds: number < 4 ? min(10_000, time) : time, using: &random))
         }
-        for _ in 0..<messages { operations.append(drawOperation(.publish, time, &random)) }
+        for _ in 0..<messages { operations.append(drawOperation(.publish, withinMilliseconds: time, using: &random)) }
     }
 
     private func drawOperation(
-        _ kind: Operation.Kind, _ time: Int, _ random: inout SeededGenerator
+        _ kind: Operation.Kind, withinMilliseconds time: Int, using random: inout SeededGenerator
     ) -> Operation {
         Operation(
             number: 0, at: Int.random(in: 0..<max(1, time), using: &random), kind: kind,
@@ -289,7 +296,7 @@ extension SimulationPlan {
     }
 
     /// Returns the approximate time for which a task of this style occupies a slot.
-    private static func meanRunSeconds(_ style: TaskStyle) -> Double {
+    private static func meanRunSeconds(of style: TaskStyle) -> Double {
         switch style {
         case .long: 4
         case .ignoresCancellation, .hanging: 2
@@ -308,12 +315,14 @@ extension SimulationPlan {
         let styles = TaskStyle.allCases.map { (value: $0, weight: $0 == .poison ? 0 : options[$0.rawValue]) }
         return (0..<operation.count).map { index in
             let style = operation.isMixed ? random.pickWeighted(styles) : operation.style
-            var own = random.fork()
+            var own = random.makeIndependentGenerator()
             var task = PlannedTask(
                 style, serial: "\(operation.number).\(attempt).\(index)", percent: workPercent,
                 isPrioritized: operation.isPrioritized, hasRedis: hasRedis, using: &own)
-            if operation.count <= 10, let key = orderingKey(style, of: operation, &own) { task.setOrderingKey(key) }
-            task.assignRandomQueue(among: options["queues"], using: &own)
+            if operation.count <= 10, let key = drawOrderingKey(for: style, of: operation, using: &own) {
+                task.setOrderingKey(key)
+            }
+            task.assignRandomQueue(queueCount: options["queues"], using: &own)
             if let queue = operation.queue { task.spec.queue = PlannedTask.queueName(queue) }
             if own.drawBool(percent: options["callbacks"]) { task.addCallbackURL() }
             if nodes > 1, style != .poison, own.drawBool(percent: options["rare"]) {
@@ -335,12 +344,12 @@ extension SimulationPlan {
 
     /// Returns the task that an operation submits under an idempotency key. The task is identical on every attempt.
     /// With `isConflicting`, the task has the same key and a different body.
-    func keyedTask(of operation: Operation, isConflicting: Bool = false) -> PlannedTask {
+    func taskWithIdempotencyKey(of operation: Operation, isConflicting: Bool = false) -> PlannedTask {
         var random = SeededGenerator(seed: operation.salt)
         var task = PlannedTask(
             operation.style, serial: "\(operation.number).\(isConflicting ? "other" : "key").0", percent: workPercent,
             isPrioritized: operation.isPrioritized, hasRedis: hasRedis, using: &random)
-        let orderingKey = orderingKey(operation.style, of: operation, &random)
+        let orderingKey = drawOrderingKey(for: operation.style, of: operation, using: &random)
         if let orderingKey { task.setOrderingKey(orderingKey) }
         if random.drawBool(percent: options["callbacks"]) { task.addCallbackURL() }
         // Keys come in pairs that are equal as Unicode strings but have different bytes.
@@ -350,10 +359,10 @@ extension SimulationPlan {
         return task
     }
 
-    /// Returns a random ordering key, or nil. There are only six keys, so that tasks wait for each other. Only quick
-    /// tasks get a key, so that all tasks finish in time.
-    private func orderingKey(
-        _ style: TaskStyle, of operation: Operation, _ random: inout SeededGenerator
+    /// Returns a random ordering key for a task, or nil if the task gets no key. There are only six keys, so that tasks
+    /// wait for each other. Only short tasks get a key, so that all tasks finish in time.
+    private func drawOrderingKey(
+        for style: TaskStyle, of operation: Operation, using random: inout SeededGenerator
     ) -> String? {
         guard [.quick, .flaky, .failing, .once].contains(style), random.drawBool(percent: options["ordered"]) else {
             return nil

@@ -66,8 +66,8 @@ package struct Operation: Hashable, Sendable {
         case submit
         /// Submits one task, and waits for its outcome.
         case submitAndWait
-        /// Submits one task under an idempotency key to one or two nodes until it is accepted, and sometimes again
-        /// afterwards.
+        /// Submits one task with an idempotency key, to one node or to two nodes at once. The client resends the task
+        /// until it is accepted, and sometimes once more afterwards.
         case submitKeyed
         case lookup
         /// Waits for a task with a long poll.
@@ -131,15 +131,15 @@ package struct Operation: Hashable, Sendable {
 
 /// Removes parts of a generated plan, so that a failing run can be minimized without generating a different plan.
 package struct PlanFilter: Hashable, Sendable {
-    /// The numbers of the faults to keep, or nil to keep all. `operations` works the same way.
+    /// The numbers of the faults to keep, or nil to keep all faults.
     package var faults: [Int]?
     package var operations: [Int]?
-    /// The number of nodes to keep. Faults on the removed nodes are dropped, and their operations move to the remaining
-    /// nodes.
+    /// The number of nodes to keep, or nil to keep all nodes. Faults on the removed nodes are dropped, and their
+    /// operations move to the remaining nodes.
     package var firstNodes: Int?
-    /// The time at which to end the fault phase and drop later operations, in milliseconds.
+    /// The time at which to end the fault phase and drop later operations, in milliseconds. Nil keeps the whole phase.
     package var until: Int?
-    /// The maximum duration of the healed phase, in milliseconds.
+    /// The maximum duration of the phase after the faults are healed, in milliseconds. Nil keeps the whole phase.
     package var healed: Int?
 
     package init() {}
@@ -148,7 +148,7 @@ package struct PlanFilter: Hashable, Sendable {
 
     /// Sets the filter called `name` from a command-line value.
     /// - Returns: False if `name` is not one of `names`, or `text` is not a valid value.
-    package mutating func set(_ name: String, _ text: String) -> Bool {
+    package mutating func trySetFilter(named name: String, to text: String) -> Bool {
         switch name {
         case "faults":
             faults = Self.parseNumbers(text)
@@ -243,7 +243,7 @@ package struct PlanSettings: Sendable {
             let name = String(argument[..<sign])
             let text = String(argument[argument.index(after: sign)...])
             if PlanFilter.names.contains(name) {
-                guard filter.set(name, text) else {
+                guard filter.trySetFilter(named: name, to: text) else {
                     throw ParseError(
                         description: "invalid value \"\(text)\" for \(name): expected numbers, such as 1,4-7 or 120000")
                 }

@@ -103,7 +103,7 @@ extension PlannedTask {
     /// Returns the name of the queue with this number. Queue 0 is the default queue.
     static func queueName(_ number: Int) -> String { number == 0 ? "default" : "queue-\(number)" }
 
-    mutating func assignRandomQueue(among queues: Int, using random: inout SeededGenerator) {
+    mutating func assignRandomQueue(queueCount queues: Int, using random: inout SeededGenerator) {
         guard queues > 1 else { return }
         spec.queue = Self.queueName(Int.random(in: 0..<queues, using: &random))
         if random.drawBool(percent: 50) { spec.fairnessKey = "key-\(Int.random(in: 0..<3, using: &random))" }
@@ -125,7 +125,7 @@ extension PlannedTask {
             type: SimulatedHandler.taskType,
             priority: Priority(isPrioritized ? Int.random(in: 1...10, using: &random) : 5) ?? .normal,
             retry: RetryPolicy(maxRetries: 3, base: 200, maximum: 2000), timeout: 60_000,
-            // Must exceed the longest simulation, because an expired outcome may be evicted.
+            // The result's lifetime must exceed the longest simulation, because an expired outcome may be evicted.
             resultTTL: 86_400_000,
             metadata: [
                 TaskSpec.Label(key: Self.serialKey, value: serial),

@@ -17,7 +17,7 @@ final class EventLog: @unchecked Sendable {
     init(isTraced: Bool) { self.isTraced = isTraced }
 
     func record(_ at: Instant, _ line: @autoclosure @escaping () -> String) {
-        if isTraced { Self.writeToStandardError(Self.formatLine(at, line())) }
+        if isTraced { Self.writeToStandardError(Self.formatLine(time: at, text: line())) }
         if entries.count < Self.capacity {
             entries.append((at, line))
         } else {
@@ -26,7 +26,7 @@ final class EventLog: @unchecked Sendable {
         }
     }
 
-    var lines: [String] { (entries[next...] + entries[..<next]).map { Self.formatLine($0.at, $0.line()) } }
+    var lines: [String] { (entries[next...] + entries[..<next]).map { Self.formatLine(time: $0.at, text: $0.line()) } }
 
     private static func writeToStandardError(_ line: String) {
         var line = line + "\n"
@@ -36,7 +36,7 @@ final class EventLog: @unchecked Sendable {
         }
     }
 
-    private static func formatLine(_ at: Instant, _ line: String) -> String {
+    private static func formatLine(time at: Instant, text line: String) -> String {
         let milliseconds = at.nanoseconds / 1_000_000
         let micro = at.nanoseconds / 1000 % 1_000_000
         return "\(milliseconds / 1000).\(String(1_000_000 + micro).dropFirst()) \(line)"

@@ -43,19 +43,21 @@ package struct Shrinker {
         for nodes in stride(from: plan.nodes - 1, through: 2, by: -1) {
             var smaller = filter
             smaller.firstNodes = nodes
-            guard stillFails(smaller, extra) else { break }
+            guard adoptIfStillFailing(smaller, extraSettings: extra) else { break }
         }
         for plain in [
             "loss=0", "duplication=0", "reorder=0", "yield=0", "drift=0", "latency=60", "disk=80", "jitter=10",
         ] {
             let name = plain.prefix { $0 != "=" }
-            if !fixed.contains(where: { $0.hasPrefix(name + "=") }) { _ = stillFails(filter, extra + [plain]) }
+            if !fixed.contains(where: { $0.hasPrefix(name + "=") }) {
+                _ = adoptIfStillFailing(filter, extraSettings: extra + [plain])
+            }
         }
         shrinkFaults(SimulationPlan(seed: request.seed, forced: settings.forced, filter: filter))
         return (fixed + extra + filter.arguments, best)
     }
 
-    private mutating func stillFails(_ filter: PlanFilter, _ extra: [String]) -> Bool {
+    private mutating func adoptIfStillFailing(_ filter: PlanFilter, extraSettings extra: [String]) -> Bool {
         guard budget > 0 else { return false }
         budget -= 1
         var smaller = request
@@ -75,7 +77,7 @@ package struct Shrinker {
         guard end > 0, end < plan.faultMilliseconds else { return }
         var smaller = filter
         smaller.until = end
-        _ = stillFails(smaller, extra)
+        _ = adoptIfStillFailing(smaller, extraSettings: extra)
     }
 
     private mutating func shrinkFaults(_ plan: SimulationPlan) {
@@ -86,8 +88,8 @@ package struct Shrinker {
         shrinkList(plan.operations.map(\.number)) { filter, numbers in filter.operations = numbers }
     }
 
-    private mutating func shrinkList(_ all: [Int], _ set: (inout PlanFilter, [Int]) -> Void) {
-        var kept = all
+    private mutating func shrinkList(_ itemNumbers: [Int], applyingWith keepOnly: (inout PlanFilter, [Int]) -> Void) {
+        var kept = itemNumbers
         var parts = 2
         while !kept.isEmpty, budget > 0 {
             let size = (kept.count + parts - 1) / parts
@@ -95,8 +97,8 @@ package struct Shrinker {
             for start in stride(from: 0, to: kept.count, by: size) {
                 let without = Array(kept[..<start]) + Array(kept[min(kept.count, start + size)...])
                 var smaller = filter
-                set(&smaller, without)
-                guard stillFails(smaller, extra) else { continue }
+                keepOnly(&smaller, without)
+                guard adoptIfStillFailing(smaller, extraSettings: extra) else { continue }
                 kept = without
                 parts = max(2, parts - 1)
                 isSmaller = true

@@ -41,7 +41,8 @@ package final class SimulationRun: @unchecked Sendable {
     private var hasCompleteView = false
     private var gaps = AcceptanceGaps()
     private var archiveChecker: TaskArchiveChecker?
-    /// The factor by which a step may exceed `tasksPerStep`, because one step can do several jobs of that size.
+    /// The factor by which one event loop step may exceed `tasksPerStep`, because a step can run several jobs that each
+    /// visit that many tasks.
     private static let stepFactor = 8
 
     /// Creates the world and the checkers for a plan.
@@ -86,11 +87,11 @@ package final class SimulationRun: @unchecked Sendable {
     private func connectObservers() {
         let clients = Clients(
             plan, groundTruth: groundTruth, submissions: submissions, eventLog: eventLog,
-            report: { [self] in handleResponse($0) })
+            report: { [self] in checkClientResponse($0) })
         self.clients = clients
         scenarioClients = ScenarioClients(clients)
         workers = SimulatedWorkers(plan, world: world, eventLog: eventLog)
-        submissions.pauses.observer = { [self] in checkers.queues.handlePauseConfirmed($0) }
+        submissions.pauses.observer = { [self] in checkers.queues.recordConfirmedPause(ofQueue: $0) }
         injector.beforeCrash = { [self] in recordViolation(checkers.inspector.inspectAllNodes()) }
         injector.beforeConnectivityChange = { [checkers] in checkers.connectivity.sampleConnectivity() }
         world.beforeProcessStops = { [checkers] in checkers.connectivity.sampleConnectivity() }
@@ -99,30 +100,31 @@ package final class SimulationRun: @unchecked Sendable {
                 injector.injectedCounts[$0] != nil
             }
         }
-        world.observations.observer = { [self] index in handleRunStartOrEnd(index) }
+        world.observations.observer = { [self] index in handleRunStartOrEnd(runIndex: index) }
         world.observations.additionObserver = { [self] addition in
-            runAfterCurrentEvent { [self] in handleResponse(.added(addition)) }
+            runAfterCurrentEvent { [self] in checkClientResponse(.added(addition)) }
         }
     }
 
-    private func recordViolation(_ new: Violation?) {
-        guard violation == nil, let new else { return }
-        violation = new
-        eventLog.record(new.at, "VIOLATION \(new.invariant.rawValue): \(new.detail)")
+    private func recordViolation(_ newViolation: Violation?) {
+        guard violation == nil, let newViolation else { return }
+        violation = newViolation
+        eventLog.record(newViolation.at, "VIOLATION \(newViolation.invariant.rawValue): \(newViolation.detail)")
     }
 
-    private func handleResponse(_ response: Clients.Response) {
+    private func checkClientResponse(_ response: Clients.Response) {
         // The task may have been destroyed, or handed over to Redis, since the last inspection.
         if response.isNotFound { recordViolation(checkers.inspector.inspectAllNodes()) }
         recordViolation(checkers.responses.checkResponse(response))
         guard case .accepted(let tasks, let node) = response else { return }
         gaps.recordAcceptance(at: world.now)
-        injector.handleTrigger(.accepted, at: tasks.first.flatMap { groundTruth.nodeIndex(named: $0.owner) } ?? node)
+        injector.injectFault(
+            waitingFor: .accepted, onNode: tasks.first.flatMap { groundTruth.nodeIndex(named: $0.owner) } ?? node)
     }
 
     /// Handles the start or end of a handler run. Called from inside a node's process, so inspections and faults are
     /// deferred until the current event ends.
-    private func handleRunStartOrEnd(_ index: Int) {
+    private func handleRunStartOrEnd(runIndex index: Int) {
         let run = world.observations.runs[index]
         guard run.end == nil else {
             let end = run.end
@@ -130,43 +132,47 @@ package final class SimulationRun: @unchecked Sendable {
                 world.now, "node \(run.node) ends \(run.task) \(run.token): \(end.map { "\($0)" } ?? "")")
             return runAfterCurrentEvent { [self] in
                 recordViolation(checkers.runs.checkOwnerKnowsStart(of: run))
-                injector.handleTrigger(.ended, at: run.node)
+                injector.injectFault(waitingFor: .ended, onNode: run.node)
             }
         }
         eventLog.record(world.now, "node \(run.node) starts \(run.task) \(run.token)")
-        checkers.runs.handleStart(of: index)
-        // A worker has no permit or settings. The owner checked both when it granted the lease.
+        checkers.runs.recordAndCheckStart(ofRunAt: index)
+        // Skip the permit and limit checks for an external worker, because the task's owner enforced both when it
+        // granted the lease.
         guard run.worker == nil else {
             return runAfterCurrentEvent { [self] in
-                recordViolation(checkers.workerOrder.checkStart(of: index))
-                recordViolation(checkers.queues.checkWorkerStart(of: index))
+                recordViolation(checkers.workerOrder.checkNoOlderTaskWasSkipped(forRunAt: index))
+                recordViolation(checkers.queues.checkQueueIsNotPaused(forWorkerRunAt: index))
                 trackStartedTask(run)
             }
         }
         runAfterCurrentEvent { [self] in
-            recordViolation(checkers.runs.checkPermit(of: index))
-            recordViolation(checkers.runs.checkFencingDelay(of: index))
-            recordViolation(checkers.runs.checkPause(of: index))
-            recordViolation(checkers.runs.checkTypeLimit(of: index))
-            recordViolation(checkers.queues.checkStart(of: index))
-            injector.handleTrigger(.began, at: run.node)
+            recordViolation(checkers.runs.checkNodeHadPermit(forRunAt: index))
+            recordViolation(checkers.runs.checkEarlierPrimaryIsFenced(forRunAt: index))
+            recordViolation(checkers.runs.checkQueueIsNotPaused(forRunAt: index))
+            recordViolation(checkers.runs.checkTypeConcurrencyLimit(forRunAt: index))
+            recordViolation(checkers.queues.checkPauseAndLimits(forRunAt: index))
+            injector.injectFault(waitingFor: .began, onNode: run.node)
             trackStartedTask(run)
-            if checkers.runs.shouldCheckPriority() { recordViolation(checkers.runs.checkPriority(of: index)) }
+            if checkers.runs.shouldCheckPriority() {
+                recordViolation(checkers.runs.checkPriorityOrder(forRunAt: index))
+            }
         }
     }
 
     private func runAfterCurrentEvent(_ action: @escaping @Sendable () -> Void) { world.schedule(after: .zero, action) }
 
-    /// Identifies a started task from its ledger record if no client has received its ID. If the task is a poison task,
-    /// schedules the crash of its node.
+    /// Matches a started task with its submission, using the ledger record if no client has received the task's ID. For
+    /// a poison task, also schedules the crash of the node that runs it.
     private func trackStartedTask(_ run: Observations.HandlerRun) {
         if submissions[run.task] == nil, let (record, _, _) = checkers.inspector.findTaskRecord(of: run.task) {
             recordViolation(
-                submissions.checkLedgerTask(run.task, record.spec, at: world.now) { [checkers, submissions] other in
-                    checkers.inspector.isKeyExempt(
-                        other, since: submissions[other]?.sentAt ?? submissions.schedules.firstSeenTime(of: other))
+                submissions.checkTaskMatchesSubmission(run.task, spec: record.spec, at: world.now) {
+                    [checkers, submissions] other in
+                    checkers.inspector.isIdempotencyKeyExempt(
+                        of: other, sentAt: submissions[other]?.sentAt ?? submissions.schedules.firstSeenTime(of: other))
                 })
-            if let firing = record.spec.firing { checkers.runs.checkScheduleOverlap(run, firing) }
+            if let firing = record.spec.firing { checkers.runs.checkScheduleOverlap(of: run, firing: firing) }
         }
         guard submissions[run.task]?.task.style == .poison else { return }
         let crashCount = world.observations.runs(of: run.task).count { $0.end == .interrupted }
@@ -177,7 +183,7 @@ package final class SimulationRun: @unchecked Sendable {
         world.schedule(after: injector.poisonTaskCrashDelay(of: run.task)) { [self] in
             if world.observations.runs.contains(where: { $0.task == run.task && $0.token == run.token && $0.end == nil }
             ) {
-                injector.crashByPoisonTask(run.node)
+                injector.crashNodeRunningPoisonTask(run.node)
             }
         }
     }
@@ -192,11 +198,13 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(checkers.inspector.inspectAllNodes())
             recordViolation(checkers.runs.resolveSuspectedViolations())
             checkers.queues.refreshLimits()
-            groundTruth.updateClockError()
+            groundTruth.recordMaxClockError()
         }
         if world.settings.hasClusterKey {
             let keyFaults = KeyFaults(world, eventLog: eventLog)
-            repeatEvery(Self.inspectionInterval) { [self] in recordViolation(keyFaults.injectAndCheck()) }
+            repeatEvery(Self.inspectionInterval) { [self] in
+                recordViolation(keyFaults.injectDatagramsAndCheckForgeries())
+            }
         }
         if plan.checksFence {
             repeatEvery(ConnectivityTracker.interval) { [self] in checkers.connectivity.sampleConnectivity() }
@@ -204,9 +212,9 @@ package final class SimulationRun: @unchecked Sendable {
         repeatEvery(.milliseconds(500)) { [self] in
             recordViolation(injector.restartStoppedNodes())
             recordViolation(checkers.runs.firstViolation)
-            recordViolation(checkStepLength())
+            recordViolation(checkTasksPerStepLimit())
         }
-        repeatEvery(.seconds(2)) { [self] in recordViolation(checkers.inspector.checkDerivedState()) }
+        repeatEvery(.seconds(2)) { [self] in recordViolation(checkers.inspector.checkDerivedStateMatchesTasks()) }
         guard plan.options["early-faults"] == 0 else { return }
         pollUntilFormed()
         let isFormed = advanceTime(until: { hasCompleteView }, atMost: Self.formationTimeout)
@@ -219,7 +227,7 @@ package final class SimulationRun: @unchecked Sendable {
         hasCompleteView = true
     }
 
-    private func checkStepLength() -> Violation? {
+    private func checkTasksPerStepLimit() -> Violation? {
         let longest = world.timeline.longestStep
         let limit = world.settings.tasksPerStep * Self.stepFactor
         guard longest.tasks > limit else { return nil }
@@ -246,9 +254,12 @@ package final class SimulationRun: @unchecked Sendable {
         clients?.scheduleOperations()
         scenarioClients?.scheduleOperations()
         workers?.start()
-        // Check during the run, because a process exit also ends the node's overdue calls.
+        // Check for overdue calls during the run, because a process exit ends the node's pending calls and would hide
+        // them.
         repeatEvery(.seconds(5)) { [self] in
-            if let call = clients?.findOverdueCall() { recordViolation(Violation(.noResponse, call, at: world.now)) }
+            if let call = clients?.describeOverdueCall() {
+                recordViolation(Violation(.noResponse, call, at: world.now))
+            }
         }
         repeatEvery(.seconds(5)) { [self] in if healedAt == nil { clusterOperator.giveUpUnavailableLedgers() } }
         gaps.startMeasuring(at: world.now)
@@ -270,7 +281,7 @@ package final class SimulationRun: @unchecked Sendable {
                 repeatEvery(.seconds(3)) { [self] in scenarioClients?.finishWaitingTasks() }
             }
         }
-        scheduleFiringCheck()
+        scheduleCheckOfRecurringTasks()
         advanceTime(until: { false }, atMost: .milliseconds(Int64(plan.healedMilliseconds)))
         // The same work takes longer if nodes have left, so keep running while tasks make progress.
         for _ in 0..<20 where violation == nil && finalChecker.openTasksDescription != nil {
@@ -326,14 +337,15 @@ package final class SimulationRun: @unchecked Sendable {
     }
 
     /// Schedules `ScheduleChecker` for a part of the healed phase, and deletes all schedules afterwards.
-    private func scheduleFiringCheck() {
+    private func scheduleCheckOfRecurringTasks() {
         guard plan.options["schedules"] > 0 else { return }
         world.schedule(after: .milliseconds(Int64(plan.healedMilliseconds) * 28 / 100)) { [self] in
-            checkers.schedules.beginObservation(isHealthy: healthyAt != nil && finalChecker.viewDisagreement == nil)
+            checkers.schedules.startObserving(
+                isClusterHealthy: healthyAt != nil && finalChecker.viewDisagreement == nil)
         }
         world.schedule(after: .milliseconds(Int64(plan.healedMilliseconds) * 49 / 100)) { [self] in
             recordViolation(checkers.inspector.inspectAllNodes())
-            recordViolation(checkers.schedules.endObservation())
+            recordViolation(checkers.schedules.stopObservingAndCheckFirings())
             clients?.deleteAllSchedules()
             // Repeat the deletion, because on a slow network an unconfirmed change may be applied much later.
             repeatEvery(.seconds(20)) { [self] in

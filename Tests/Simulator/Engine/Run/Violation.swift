@@ -94,7 +94,8 @@ package enum Invariant: String, CaseIterable, Sendable {
     case hung
     case notReproducible = "not-reproducible"
 
-    /// Whether the condition counts as a violation only if it persists long after all faults were healed.
+    /// Whether the cluster may still restore this invariant by itself. If true, a violation is reported only if it
+    /// persists long after all faults were healed.
     var mayResolveWithTime: Bool {
         switch self {
         case .disagreement, .notDrained, .notArchived, .resultLost: true

@@ -7,41 +7,46 @@ import ApusTaskLedger
 extension Clients {
     func performTaskOperation(_ operation: Operation) {
         guard isReachable(operation.node), !submissions.ids.isEmpty else { return }
-        var draw = SeededGenerator(seed: operation.salt)
+        var generator = SeededGenerator(seed: operation.salt)
         switch operation.kind {
         case .change:
             // The newest tasks are the most likely to be still waiting.
-            let id = pickRecentTask(submissions.ids, newest: 20, &draw)
-            let priority = draw.drawBool(percent: 70) ? Priority(Int.random(in: 1...10, using: &draw)) : nil
+            let id = pickRecentTask(from: submissions.ids, amongNewest: 20, using: &generator)
+            let priority = generator.drawBool(percent: 70) ? Priority(Int.random(in: 1...10, using: &generator)) : nil
             let delay: UInt64? =
-                draw.drawBool(percent: 30)
-                ? 0 : draw.drawBool(percent: 70) ? UInt64(draw.drawLogUniform(in: 10...10_000)) : nil
-            requestChange(.change(priority: priority ?? (delay == nil ? .high : nil), delay: delay), id, operation.node)
+                generator.drawBool(percent: 30)
+                ? 0 : generator.drawBool(percent: 70) ? UInt64(generator.drawLogUniform(in: 10...10_000)) : nil
+            requestChange(
+                .change(priority: priority ?? (delay == nil ? .high : nil), delay: delay), to: id, at: operation.node)
         case .retry:
-            guard let id = pickDeadLetter(&draw) else { return }
-            requestChange(.retry, id, operation.node)
+            guard let id = pickDeadLetter(using: &generator) else { return }
+            requestChange(.retry, to: id, at: operation.node)
         case .purge:
-            guard let id = pickDeadLetter(&draw) else { return }
-            requestChange(.purge, id, operation.node)
-        case .bulkChange: changeDeadLetters(operation)
+            guard let id = pickDeadLetter(using: &generator) else { return }
+            requestChange(.purge, to: id, at: operation.node)
+        case .bulkChange: retryOrPurgeDeadLetters(operation)
         case .bulkCancel: startBulkCancel(operation)
-        default: requestDiagnosis(of: pickRecentTask(submissions.ids, newest: 100, &draw), at: operation.node)
+        default:
+            requestDiagnosis(
+                of: pickRecentTask(from: submissions.ids, amongNewest: 100, using: &generator), at: operation.node)
         }
     }
 
-    private func pickRecentTask(_ ids: [TaskID], newest count: Int, _ draw: inout SeededGenerator) -> TaskID {
-        ids[ids.count - 1 - Int.random(in: 0..<min(count, ids.count), using: &draw)]
+    private func pickRecentTask(from ids: [TaskID], amongNewest count: Int, using generator: inout SeededGenerator)
+        -> TaskID
+    {
+        ids[ids.count - 1 - Int.random(in: 0..<min(count, ids.count), using: &generator)]
     }
 
-    /// Returns a recent task that was reported as unsuccessful. Returns nil if there is none or the choice is a poison
-    /// task, which must not crash more nodes.
-    private func pickDeadLetter(_ draw: inout SeededGenerator) -> TaskID? {
+    /// Returns a random recent task that was reported as unsuccessful. Returns nil if there is none, or if the chosen
+    /// task is a poison task, because retrying that task would crash more nodes.
+    private func pickDeadLetter(using generator: inout SeededGenerator) -> TaskID? {
         guard !submissions.deadLetters.isEmpty else { return nil }
-        let id = pickRecentTask(submissions.deadLetters, newest: 50, &draw)
+        let id = pickRecentTask(from: submissions.deadLetters, amongNewest: 50, using: &generator)
         return submissions[id]?.task.style == .poison ? nil : id
     }
 
-    private func requestChange(_ change: TaskChange, _ id: TaskID, _ node: Int) {
+    private func requestChange(_ change: TaskChange, to id: TaskID, at node: Int) {
         counters.taskChanges += 1
         submissions.recordChangeRequest(change, for: id, at: world.now)
         let requestedAt = world.now
@@ -56,13 +61,13 @@ extension Clients {
 
     /// Retries or purges dead letters in bulk, except poison tasks. With several queues, the request usually targets
     /// one queue, so that the checkers can verify that the others are unaffected.
-    private func changeDeadLetters(_ operation: Operation) {
-        var draw = SeededGenerator(seed: operation.salt)
+    private func retryOrPurgeDeadLetters(_ operation: Operation) {
+        var generator = SeededGenerator(seed: operation.salt)
         let node = operation.node
         let queue: String? =
-            plan.options["queues"] > 1 && draw.drawBool(percent: 70)
-            ? PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &draw)) : nil
-        let bulkChange = DeadLetterChange(isPurge: draw.drawBool(percent: 40), queue: queue, error: "scripted")
+            plan.options["queues"] > 1 && generator.drawBool(percent: 70)
+            ? PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &generator)) : nil
+        let bulkChange = DeadLetterChange(isPurge: generator.drawBool(percent: 40), queue: queue, error: "scripted")
         counters.taskChanges += 1
         submissions.recordBulkChangeRequest(bulkChange, at: world.now)
         let requestedAt = world.now
@@ -76,19 +81,19 @@ extension Clients {
     }
 
     private func startBulkCancel(_ operation: Operation) {
-        var draw = SeededGenerator(seed: operation.salt)
-        let customer = String(Int.random(in: 0..<PlannedTask.customers, using: &draw))
+        var generator = SeededGenerator(seed: operation.salt)
+        let customer = String(Int.random(in: 0..<PlannedTask.customers, using: &generator))
         var query = TaskQuery()
         query.labels = [TaskSpec.Label(key: PlannedTask.customerKey, value: customer)]
-        query.scanLimit = draw.drawBool(percent: 50) ? Int.random(in: 1...50, using: &draw) : nil
-        cancelCustomerTasks(customer, query, at: operation.node)
+        query.scanLimit = generator.drawBool(percent: 50) ? Int.random(in: 1...50, using: &generator) : nil
+        cancelTasks(ofCustomer: customer, matching: query, at: operation.node)
     }
 
     /// Cancels the tasks of a customer, and repeats the request until all pages are processed.
-    private func cancelCustomerTasks(_ customer: String, _ query: TaskQuery, at node: Int) {
+    private func cancelTasks(ofCustomer customer: String, matching query: TaskQuery, at node: Int) {
         guard isReachable(node) else { return }
         counters.taskChanges += 1
-        submissions.recordCancelRequest(allOf: customer, at: world.now)
+        submissions.recordBulkCancelRequest(forCustomer: customer, at: world.now)
         let requestedAt = world.now
         callService("a bulk cancellation", at: node) {
             await $0.tasks.cancelAll(query, isDryRun: false)
@@ -103,14 +108,16 @@ extension Clients {
             }
             var rest = query
             rest.before = next
-            world.schedule(after: .milliseconds(1)) { [self, rest] in cancelCustomerTasks(customer, rest, at: node) }
+            world.schedule(after: .milliseconds(1)) { [self, rest] in
+                cancelTasks(ofCustomer: customer, matching: rest, at: node)
+            }
         }
     }
 
     func listCustomerTasks(_ operation: Operation) {
         guard isReachable(operation.node) else { return }
-        var draw = SeededGenerator(seed: operation.salt)
-        let customer = String(Int.random(in: 0..<PlannedTask.customers, using: &draw))
+        var generator = SeededGenerator(seed: operation.salt)
+        let customer = String(Int.random(in: 0..<PlannedTask.customers, using: &generator))
         var query = TaskQuery()
         query.labels = [TaskSpec.Label(key: PlannedTask.customerKey, value: customer)]
         query.limit = Limits.pageTasks
@@ -137,18 +144,18 @@ extension Clients {
     /// submission, when the task changes most.
     func queryEarlierState(_ operation: Operation) {
         guard isReachable(operation.node), !submissions.ids.isEmpty else { return }
-        var draw = SeededGenerator(seed: operation.salt)
-        let id = pickRecentTask(submissions.ids, newest: 100, &draw)
+        var generator = SeededGenerator(seed: operation.salt)
+        let id = pickRecentTask(from: submissions.ids, amongNewest: 100, using: &generator)
         guard let sent = submissions[id]?.sentAt else { return }
-        let offsetMilliseconds = draw.drawLogUniform(in: 1...60_000)
+        let offsetMilliseconds = generator.drawLogUniform(in: 1...60_000)
         let at =
-            draw.drawBool(percent: 50)
+            generator.drawBool(percent: 50)
             ? min(world.now, sent + .milliseconds(Int64(offsetMilliseconds) - 100))
             : world.now - .milliseconds(Int64(offsetMilliseconds))
         let requestedAt = world.now
         counters.earlierStateQueries += 1
         callService("an earlier-state query for \(id)", at: operation.node) {
-            await $0.captureResult { try await $0.tasks.task(id, at: VirtualClock.trueTimestamp(at)) }
+            await $0.captureResult { try await $0.tasks.task(id, at: VirtualClock.trueTimestamp(at: at)) }
         } _: { [self] response in
             if let response {
                 report(.earlierState(id, at: at, response, by: operation.node, requestedAt: requestedAt))

@@ -4,8 +4,9 @@ import ApusTaskLedger
 
 /// Workflows that gain steps while they run, either from their own steps (`SimulatedHandler`) or from clients.
 extension Clients {
-    /// Makes some steps add child steps. Some of these steps then fail, and add the same children again on the retry.
-    func makeStepsAddChildren(_ draft: inout WorkflowDraft, _ operation: Operation) {
+    /// Changes the scripts of random steps so that they add child steps to the workflow. Some of these steps also fail
+    /// once, so that their retry adds the same children again.
+    func scriptStepsToAddChildren(in draft: inout WorkflowDraft, for operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "how a workflow grows")
         guard draw.drawBool(percent: plan.options["dynamic-workflows"]) else { return }
         for index in draft.steps.indices where draw.drawBool(percent: 50) {
@@ -18,7 +19,7 @@ extension Clients {
 
     /// Sometimes schedules a client that adds steps to the workflow. The client retries until the steps are added or
     /// definitely rejected.
-    func scheduleWorkflowExtension(_ id: TaskID, _ operation: Operation) {
+    func scheduleWorkflowExtension(of id: TaskID, for operation: Operation) {
         var draw = SeededGenerator(seed: operation.salt, for: "what clients add to a workflow")
         guard draw.drawBool(percent: plan.options["dynamic-workflows"]), draw.drawBool(percent: 50) else { return }
         let steps = (0..<Int.random(in: 1...3, using: &draw)).map { index in
@@ -29,29 +30,29 @@ extension Clients {
             return WorkflowDraft.Step(ref: "more-\(index)", spec: spec, parents: index > 0 ? [index - 1] : [])
         }
         let node = Int.random(in: world.nodes.indices, using: &draw)
-        submissions.workflows.recordAddStepsRequest(steps.map(\.ref), to: id)
+        submissions.workflows.recordRequestToAddSteps(refs: steps.map(\.ref), to: id)
         world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 1...3000)))) { [self] in
-            extendWorkflow(id, WorkflowDraft(steps: steps), at: node, attempt: 0)
+            extendWorkflow(id, with: WorkflowDraft(steps: steps), at: node, attempt: 0)
         }
     }
 
-    private func extendWorkflow(_ id: TaskID, _ more: WorkflowDraft, at node: Int, attempt: Int) {
+    private func extendWorkflow(_ id: TaskID, with addedSteps: WorkflowDraft, at node: Int, attempt: Int) {
         let node = node % world.nodes.count
         guard attempt < Self.maxAttempts else { return }
         let retry: @Sendable () -> Void = { [self] in
             world.schedule(after: Self.retryDelay) { [self] in
-                extendWorkflow(id, more, at: node + 1, attempt: attempt + 1)
+                extendWorkflow(id, with: addedSteps, at: node + 1, attempt: attempt + 1)
             }
         }
         guard isReachable(node) else { return retry() }
         callService("an extension of the workflow \(id)", at: node) {
-            await $0.captureResult { try await $0.workflows.extendWorkflow(id, with: more) }
+            await $0.captureResult { try await $0.workflows.extendWorkflow(id, with: addedSteps) }
         } _: { [self] outcome in
             switch outcome {
             case .success(.accepted(let ids)):
                 eventLog.record(world.now, "node \(node) adds \(ids) to the workflow \(id)")
                 let addition = Observations.Addition(
-                    workflow: id, refs: more.steps.map(\.ref), ids: ids, task: id)
+                    workflow: id, refs: addedSteps.steps.map(\.ref), ids: ids, task: id)
                 submissions.workflows.recordAddedSteps(addition)
                 report(.added(addition))
             // The steps already exist, or the workflow has finished or is full.

@@ -40,14 +40,14 @@ extension Clients {
             }
         }
         guard isReachable(node) else { return retry() }
-        let task = plan.keyedTask(of: operation)
+        let task = plan.taskWithIdempotencyKey(of: operation)
         guard let serial = PlannedTask.serialNumber(of: task.spec) else { return }
-        submissions.recordSent(serial, task, at: world.now)
+        submissions.recordSentTask(serialNumber: serial, task: task, at: world.now)
         counters.submissions += 1
         callService("a submission with an idempotency key", at: node) {
             await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
-            if let id = outcomes?.first?.boundTask, !hasSameKey(id, as: task) {
+            if let id = outcomes?.first?.boundTask, !hasSameIdempotencyKey(id, as: task) {
                 return report(.wrongTaskForKey(id, by: node))
             }
             switch outcomes?.first {
@@ -60,7 +60,7 @@ extension Clients {
                 if let first = submissions.taskID(forSerial: serial), submissions[first]?.acceptedAt != nil {
                     report(.repeated(first: first, accepted.id, by: node))
                 } else {
-                    submissions.recordResponse(serial, .accepted(accepted.id), at: world.now)
+                    submissions.recordResponse(serialNumber: serial, disposition: .accepted(accepted.id), at: world.now)
                     if !accepted.isRepeated { report(.accepted([accepted], by: node)) }
                 }
             case .rejected(.keyConflict(let id)):
@@ -78,7 +78,7 @@ extension Clients {
 
     /// Returns whether the task `id` was submitted with the same key as `task`, byte for byte. Returns true if either
     /// key is unknown.
-    private func hasSameKey(_ id: TaskID, as task: PlannedTask) -> Bool {
+    private func hasSameIdempotencyKey(_ id: TaskID, as task: PlannedTask) -> Bool {
         guard let known = submissions[id]?.task.spec.idempotency?.key, let key = task.spec.idempotency?.key else {
             return true
         }
@@ -87,24 +87,26 @@ extension Clients {
 
     /// Submits a different request under the key of an accepted task, which the cluster must reject.
     private func submitConflictingRequest(_ operation: Operation, at node: Int) {
-        guard isReachable(node), let serial = PlannedTask.serialNumber(of: plan.keyedTask(of: operation).spec),
+        guard isReachable(node),
+            let serial = PlannedTask.serialNumber(of: plan.taskWithIdempotencyKey(of: operation).spec),
             let first = submissions.taskID(forSerial: serial), submissions[first]?.acceptedAt != nil
         else { return }
-        let task = plan.keyedTask(of: operation, isConflicting: true)
+        let task = plan.taskWithIdempotencyKey(of: operation, isConflicting: true)
         guard let other = PlannedTask.serialNumber(of: task.spec) else { return }
-        submissions.recordSent(other, task, at: world.now)
+        submissions.recordSentTask(serialNumber: other, task: task, at: world.now)
         callService("a conflicting use of an idempotency key", at: node) {
             await $0.submission.submit([task.spec])
         } _: { [self] outcomes in
             guard case .accepted(let accepted)? = outcomes?.first else { return }
-            submissions.recordResponse(other, .accepted(accepted.id), at: world.now)
+            submissions.recordResponse(serialNumber: other, disposition: .accepted(accepted.id), at: world.now)
             report(.overwritten(bound: first, accepted.id, by: node))
         }
     }
 }
 
 extension SubmissionOutcome {
-    /// The task that the response names for the idempotency key, if any.
+    /// The ID of the task that holds the idempotency key, according to this response. Nil if the response names no such
+    /// task.
     fileprivate var boundTask: TaskID? {
         switch self {
         case .accepted(let task): task.id

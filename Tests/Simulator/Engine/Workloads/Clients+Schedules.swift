@@ -9,11 +9,11 @@ extension Clients {
 
     func changeSchedule(_ operation: Operation) {
         guard isReachable(operation.node), plan.options["schedules"] > 0 else { return }
-        var draw = SeededGenerator(seed: operation.salt)
-        let name = Self.scheduleName(Int.random(in: 0..<plan.options["schedules"], using: &draw))
-        if draw.drawBool(percent: 12) { return deleteSchedule(name, at: operation.node, retriesUntilDone: false) }
-        let draft = makeScheduleDraft(name, &draw)
-        submissions.schedules.recordRequest(name)
+        var generator = SeededGenerator(seed: operation.salt)
+        let name = Self.scheduleName(Int.random(in: 0..<plan.options["schedules"], using: &generator))
+        if generator.drawBool(percent: 12) { return deleteSchedule(name, at: operation.node, retriesUntilDone: false) }
+        let draft = makeScheduleDraft(named: name, using: &generator)
+        submissions.schedules.recordRequest(forScheduleNamed: name)
         counters.schedules += 1
         callService("a schedule change", at: operation.node) {
             await $0.schedules.setSchedule(draft)
@@ -30,9 +30,9 @@ extension Clients {
                 break
             }
         }
-        guard draw.drawBool(percent: 40) else { return }
-        let node = Int.random(in: world.nodes.indices, using: &draw)
-        world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 100...20_000)))) { [self] in
+        guard generator.drawBool(percent: 40) else { return }
+        let node = Int.random(in: world.nodes.indices, using: &generator)
+        world.schedule(after: .milliseconds(Int64(generator.drawLogUniform(in: 100...20_000)))) { [self] in
             guard isReachable(node) else { return }
             callService("a schedule listing", at: node) {
                 await $0.schedules.schedules(named: name).count
@@ -62,37 +62,38 @@ extension Clients {
             switch outcome {
             case .applied: eventLog.record(world.now, "node \(node) deletes \(name)")
             // Confirm against the newest view, because the responding node may have an older view.
-            case .rejected(.unknownSchedule) where groundTruth.view?.settings.schedule(name) == nil: break
+            case .rejected(.unknownSchedule) where groundTruth.view?.settings.schedule(named: name) == nil: break
             case .rejected, .unavailable, .unconfirmed, nil: retry()
             }
         }
     }
 
-    private func makeScheduleDraft(_ name: String, _ draw: inout SeededGenerator) -> ScheduleDraft {
-        let overlap = draw.pickWeighted([(value: OverlapPolicy.skip, weight: 2), (.queue, 2), (.replace, 1)])
+    private func makeScheduleDraft(named name: String, using generator: inout SeededGenerator) -> ScheduleDraft {
+        let overlap = generator.pickWeighted([(value: OverlapPolicy.skip, weight: 2), (.queue, 2), (.replace, 1)])
         // With the `queue` policy, a task must be shorter than the schedule's interval, or the backlog grows forever.
         let longest = overlap == .queue ? 300 : 4000
-        let length = max(1, UInt32(draw.drawLogUniform(in: 2...longest)) * UInt32(plan.workPercent) / 100)
+        let length = max(1, UInt32(generator.drawLogUniform(in: 2...longest)) * UInt32(plan.workPercent) / 100)
         var task = TaskSpec(
             type: SimulatedHandler.taskType,
-            payload: HandlerScript(milliseconds: length, failures: draw.drawBool(percent: 10) ? 1 : 0).payload,
+            payload: HandlerScript(milliseconds: length, failures: generator.drawBool(percent: 10) ? 1 : 0).payload,
             retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
         if plan.options["queues"] > 1 {
-            task.queue = PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &draw))
+            task.queue = PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &generator))
         }
         let timing: ScheduleSettings.Timing =
-            draw.drawBool(percent: 50)
-            ? .interval(UInt64(draw.drawLogUniform(in: 1000...20_000)))
+            generator.drawBool(percent: 50)
+            ? .interval(UInt64(generator.drawLogUniform(in: 1000...20_000)))
             : .cron(
-                draw.pickWeighted([
+                generator.pickWeighted([
                     (value: "* * * * * *", weight: 1), ("*/2 * * * * *", 1), ("*/5 * * * * *", 1),
                     ("0,7,31 * * * * *", 1),
                 ]), timeZone: "UTC")
         return ScheduleDraft(
             name: name, timing: timing,
-            jitter: draw.drawBool(percent: 30) ? UInt32(draw.drawLogUniform(in: 100...3000)) : 0,
+            jitter: generator.drawBool(percent: 30) ? UInt32(generator.drawLogUniform(in: 100...3000)) : 0,
             overlap: overlap,
-            catchUp: draw.pickWeighted([(value: CatchUpPolicy.none, weight: 1), (.one, 1), (.all, 2)]),
-            isPaused: draw.drawBool(percent: 8), task: task, inherited: draw.drawBool(percent: 30) ? [.timeout] : [])
+            catchUp: generator.pickWeighted([(value: CatchUpPolicy.none, weight: 1), (.one, 1), (.all, 2)]),
+            isPaused: generator.drawBool(percent: 8), task: task,
+            inherited: generator.drawBool(percent: 30) ? [.timeout] : [])
     }
 }

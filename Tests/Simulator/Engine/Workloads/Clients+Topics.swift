@@ -14,24 +14,24 @@ extension Clients {
 
     /// Creates, changes or deletes a random subscription. Skipped while another change to that subscription is pending.
     func changeSubscription(_ operation: Operation) {
-        var draw = SeededGenerator(seed: operation.salt)
-        let name = "subscription-\(Int.random(in: 0..<Self.subscriptionCount, using: &draw))"
-        guard isReachable(operation.node), !submissions.topics.isSubscriptionChanging(name) else { return }
+        var generator = SeededGenerator(seed: operation.salt)
+        let name = "subscription-\(Int.random(in: 0..<Self.subscriptionCount, using: &generator))"
+        guard isReachable(operation.node), !submissions.topics.hasPendingChange(toSubscription: name) else { return }
         counters.subscriptions += 1
         let version = "\(operation.number)"
         var change = SettingsOperation.unsubscribe(name)
         var subscribed: SubmittedTopics.Subscribed?
-        if !draw.drawBool(percent: 25), let pattern = TopicPattern(Self.drawTopicPattern(&draw)) {
+        if !generator.drawBool(percent: 25), let pattern = TopicPattern(Self.drawTopicPattern(using: &generator)) {
             subscribed = SubmittedTopics.Subscribed(pattern: pattern, version: version)
-            let task = makeSubscriptionTask(of: name, version, &draw)
+            let task = makeSubscriptionTask(subscriptionName: name, version: version, using: &generator)
             // The view stores the task as opaque bytes, whose format only subscribers and publishers need to agree on.
             change = .subscribe(Subscription(name: name, pattern: pattern, task: task.encoded))
         }
-        submissions.topics.recordSubscriptionRequest(name, subscribed, at: world.now)
+        submissions.topics.recordSubscriptionRequest(name: name, newState: subscribed, at: world.now)
         callService("a subscription", at: operation.node) { [change] in
             await $0.settings.changeSettings(change)
         } _: { [self, subscribed] outcome in
-            submissions.topics.recordSubscriptionResponse(name, outcome, at: world.now)
+            submissions.topics.recordSubscriptionResponse(name: name, outcome: outcome, at: world.now)
             guard case .applied? = outcome else { return }
             eventLog.record(
                 world.now,
@@ -40,63 +40,66 @@ extension Clients {
         }
     }
 
-    private static func drawTopicPattern(_ draw: inout SeededGenerator) -> String {
+    private static func drawTopicPattern(using generator: inout SeededGenerator) -> String {
         let (first, second) = (
-            topicSegments[0].randomElement(using: &draw) ?? "", topicSegments[1].randomElement(using: &draw) ?? ""
+            topicSegments[0].randomElement(using: &generator) ?? "",
+            topicSegments[1].randomElement(using: &generator) ?? ""
         )
-        return draw.pickWeighted([
+        return generator.pickWeighted([
             (value: "#", weight: 2), ("\(first).#", 3), ("\(first).\(second).*", 2), ("*.\(second).*", 3),
             ("\(first).*", 1), ("#.\(second).#", 1),
         ])
     }
 
     /// Returns the task template of a subscription, with a random retry limit, delay, queue and callback URL.
-    private func makeSubscriptionTask(of name: String, _ version: String, _ draw: inout SeededGenerator) -> TaskSpec {
+    private func makeSubscriptionTask(
+        subscriptionName name: String, version: String, using generator: inout SeededGenerator
+    ) -> TaskSpec {
         var spec = TaskSpec(
             type: SimulatedHandler.taskType,
-            retry: RetryPolicy(maxRetries: UInt16.random(in: 0...3, using: &draw), base: 100, maximum: 500),
-            delay: draw.drawBool(percent: 40) ? UInt64(draw.drawLogUniform(in: 10...5000)) : 0,
+            retry: RetryPolicy(maxRetries: UInt16.random(in: 0...3, using: &generator), base: 100, maximum: 500),
+            delay: generator.drawBool(percent: 40) ? UInt64(generator.drawLogUniform(in: 10...5000)) : 0,
             metadata: [TaskSpec.Label(key: SubmittedTopics.versionKey, value: version)])
         if plan.options["queues"] > 1 {
-            spec.queue = PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &draw))
+            spec.queue = PlannedTask.queueName(Int.random(in: 0..<plan.options["queues"], using: &generator))
         }
-        if draw.drawBool(percent: 30) { spec.callbackURL = "https://receiver.example/\(name)/\(version)" }
+        if generator.drawBool(percent: 30) { spec.callbackURL = "https://receiver.example/\(name)/\(version)" }
         return spec
     }
 
     // MARK: Messages
 
-    func publish(_ operation: Operation) {
-        var draw = SeededGenerator(seed: operation.salt, for: "how a message is sent")
-        let isKeyed = draw.drawBool(percent: 50)
-        publish(operation, isKeyed, at: operation.node, attempt: 0)
+    func publishMessage(_ operation: Operation) {
+        var generator = SeededGenerator(seed: operation.salt, for: "how a message is sent")
+        let isKeyed = generator.drawBool(percent: 50)
+        publishMessage(operation, hasIdempotencyKey: isKeyed, at: operation.node, attempt: 0)
         guard isKeyed else { return }
-        for chance in [40, 30] where draw.drawBool(percent: chance) {
-            let other = Int.random(in: world.nodes.indices, using: &draw)
-            let later = draw.drawBool(percent: 40) ? 0 : draw.drawLogUniform(in: 1...60_000)
+        for chance in [40, 30] where generator.drawBool(percent: chance) {
+            let other = Int.random(in: world.nodes.indices, using: &generator)
+            let later = generator.drawBool(percent: 40) ? 0 : generator.drawLogUniform(in: 1...60_000)
             world.schedule(after: .milliseconds(Int64(later))) { [self] in
-                publish(operation, isKeyed, at: other, attempt: 0)
+                publishMessage(operation, hasIdempotencyKey: isKeyed, at: other, attempt: 0)
             }
         }
     }
 
-    /// Publishes a message, and retries after a rejection. With a key, every attempt sends the same message. Without a
-    /// key, each attempt is a new message with its own topic.
-    private func publish(_ operation: Operation, _ isKeyed: Bool, at node: Int, attempt: Int) {
+    /// Publishes a message, and retries after a rejection. With an idempotency key, every attempt sends the same
+    /// message. Without one, each attempt is a new message with its own topic.
+    private func publishMessage(_ operation: Operation, hasIdempotencyKey isKeyed: Bool, at node: Int, attempt: Int) {
         let node = node % world.nodes.count
         guard attempt < Self.maxAttempts else { return }
         let retry: @Sendable () -> Void = { [self] in
             world.schedule(after: Self.retryDelay) { [self] in
-                publish(operation, isKeyed, at: node + 1, attempt: attempt + 1)
+                publishMessage(operation, hasIdempotencyKey: isKeyed, at: node + 1, attempt: attempt + 1)
             }
         }
         guard isReachable(node) else { return retry() }
-        let (message, script) = makeMessage(operation, isKeyed ? nil : attempt)
+        let (message, script) = makeMessage(for: operation, unkeyedAttempt: isKeyed ? nil : attempt)
         let topic = message.topic
-        submissions.topics.recordSent(topic, isKeyed: isKeyed, script, at: world.now)
+        submissions.topics.recordSentMessage(topic: topic, isKeyed: isKeyed, script: script, at: world.now)
         let sent = world.now
         callService("a message", at: node) {
-            // Dropped: the checker reports an undecodable subscription as a violation.
+            // Dropped: a decoding error yields `.unreadable`, which the checker reports as a violation.
             await $0.publish(message) { subscription, _ in try? TaskSpec(encoded: subscription.task) }
         } _: { [self] publication in
             guard let publication else { return isKeyed ? retry() : () }
@@ -106,7 +109,7 @@ extension Clients {
                     counters.messages += 1
                     submissions.workflows.recordSent(draft, at: sent)
                     submissions.workflows.recordResponse(draft, .accepted(tasks), at: world.now)
-                    scheduleMessageLookup(of: id, operation.salt)
+                    scheduleMessageLookup(of: id, seed: operation.salt)
                 }
             }
             report(.message(topic, publication, by: node, sent: sent))
@@ -119,17 +122,17 @@ extension Clients {
         }
     }
 
-    private func makeMessage(_ operation: Operation, _ attempt: Int?) -> (TopicMessage, HandlerScript) {
-        var draw = SeededGenerator(seed: operation.salt)
-        let topicSegments = Self.topicSegments.map { $0.randomElement(using: &draw) ?? "" }
+    private func makeMessage(for operation: Operation, unkeyedAttempt attempt: Int?) -> (TopicMessage, HandlerScript) {
+        var generator = SeededGenerator(seed: operation.salt)
+        let topicSegments = Self.topicSegments.map { $0.randomElement(using: &generator) ?? "" }
         let number = "m\(operation.number)" + (attempt.map { "-\($0)" } ?? "")
-        let length = max(1, UInt32(draw.drawLogUniform(in: 1...500)) * UInt32(plan.workPercent) / 100)
+        let length = max(1, UInt32(generator.drawLogUniform(in: 1...500)) * UInt32(plan.workPercent) / 100)
         let script = HandlerScript(
-            milliseconds: length, outcome: draw.drawBool(percent: 10) ? .failsPermanently : .completes,
-            failures: draw.drawBool(percent: 40) ? UInt32.random(in: 1...2, using: &draw) : 0)
+            milliseconds: length, outcome: generator.drawBool(percent: 10) ? .failsPermanently : .completes,
+            failures: generator.drawBool(percent: 40) ? UInt32.random(in: 1...2, using: &generator) : 0)
         var message = TopicMessage(
             topic: (topicSegments + [number]).joined(separator: "."), payload: script.payload,
-            priority: draw.drawBool(percent: 30) ? .high : nil)
+            priority: generator.drawBool(percent: 30) ? .high : nil)
         if attempt == nil {
             message.idempotency = TaskSpec.Idempotency(
                 key: "message \(number)", body: BodyDigest(high: operation.salt, low: 3), window: 86_400_000)
@@ -137,12 +140,13 @@ extension Clients {
         return (message, script)
     }
 
-    /// Sometimes schedules a lookup of the message's workflow, like the lookup that serves a repeated publication.
-    private func scheduleMessageLookup(of id: TaskID, _ salt: UInt64) {
-        var draw = SeededGenerator(seed: salt &+ 1)
-        guard draw.drawBool(percent: 30) else { return }
-        let node = Int.random(in: world.nodes.indices, using: &draw)
-        world.schedule(after: .milliseconds(Int64(draw.drawLogUniform(in: 10...60_000)))) { [self] in
+    /// Schedules a lookup of the message's workflow for 30% of messages. The API performs the same lookup when a
+    /// message is published twice.
+    private func scheduleMessageLookup(of id: TaskID, seed salt: UInt64) {
+        var generator = SeededGenerator(seed: salt &+ 1)
+        guard generator.drawBool(percent: 30) else { return }
+        let node = Int.random(in: world.nodes.indices, using: &generator)
+        world.schedule(after: .milliseconds(Int64(generator.drawLogUniform(in: 10...60_000)))) { [self] in
             guard isReachable(node) else { return }
             let requestedAt = world.now
             callService("a lookup of the message \(id)", at: node) {

@@ -12,8 +12,8 @@ final class Clients: @unchecked Sendable {
     static let maxAttempts = 6
     /// The delay between two attempts of a request.
     static let retryDelay = Duration.milliseconds(300)
-    /// How long a long poll may exceed its requested wait time, which happens when several peers do not respond to the
-    /// node.
+    /// How much longer than its requested wait time a long poll may take. Long polls overrun when several peers do not
+    /// respond to the node.
     static let waitGracePeriod = Duration.seconds(40)
     /// The maximum duration of any call.
     static let callTimeout = Duration.seconds(100)
@@ -72,18 +72,19 @@ final class Clients: @unchecked Sendable {
         case repeated(first: TaskID, TaskID, by: Int)
         /// A response named the task of a different idempotency key.
         case wrongTaskForKey(TaskID, by: Int)
-        /// The node rejected this many tasks because it is at capacity.
+        /// A node rejected a number of tasks because it is at capacity. The values are the task count and the node
+        /// index.
         case full(Int, by: Int)
-        /// A response reported that this home node has no capacity for another idempotency key.
+        /// The named node has no capacity for another idempotency key.
         case keysFull(NodeName)
         /// A conflicting request was accepted although its key is bound to another task.
         case overwritten(bound: TaskID, TaskID, by: Int)
         case cancel(TaskID, Result<CancelOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
         case change(TaskChange, TaskID, Result<TaskChangeOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
         case bulkChange(DeadLetterChange, DeadLetterChangeOutcome, by: Int, requestedAt: Instant)
-        /// The result of cancelling all tasks of this customer.
+        /// The result of cancelling all tasks of the named customer.
         case bulkCancel(String, CancelAllOutcome, by: Int, requestedAt: Instant)
-        /// A listing of all tasks of this customer.
+        /// A listing of all tasks of the named customer.
         case list(String, TaskPage, by: Int, requestedAt: Instant)
         /// The last page of a backup has arrived.
         case backup(ExportChecker)
@@ -98,7 +99,7 @@ final class Clients: @unchecked Sendable {
         /// The live statistics, and the per-second history that was requested just before them.
         case liveStats(ClusterLiveStats, history: ClusterSamples, requestedAt: Instant)
         case status(ClusterReport)
-        /// The result of publishing a message to this topic at the time `sent`.
+        /// The result of publishing a message to the named topic. `sent` is the time of the request.
         case message(String, PublishOutcome, by: Int, sent: Instant)
 
         var isNotFound: Bool {
@@ -131,7 +132,7 @@ final class Clients: @unchecked Sendable {
 
     /// Returns a description of the first call that has missed its deadline, or nil. Must be called every few seconds,
     /// because this method also extends the deadlines of calls to paused nodes.
-    func findOverdueCall() -> String? {
+    func describeOverdueCall() -> String? {
         for (key, call) in pendingCalls where world.nodes[call.node].isPaused {
             pendingCalls[key]?.until = max(call.until, world.now + Self.waitGracePeriod)
         }
@@ -164,7 +165,7 @@ final class Clients: @unchecked Sendable {
                 let owner = wait != nil && draw.drawBool(percent: 50) ? groundTruth.ownerNodeIndex(of: id) : nil
                 lookUpTask(id, wait: wait, at: owner ?? operation.node)
             }
-        case .status: requestStatus(operation.node)
+        case .status: requestStatus(fromNode: operation.node)
         case .change, .retry, .purge, .bulkChange, .bulkCancel, .diagnosis: performTaskOperation(operation)
         case .list: listCustomerTasks(operation)
         case .export: startBackup(operation)
@@ -173,7 +174,7 @@ final class Clients: @unchecked Sendable {
         case .set, .pause, .limit: changeSettings(operation)
         case .schedule: changeSchedule(operation)
         case .subscribe: changeSubscription(operation)
-        case .publish: publish(operation)
+        case .publish: publishMessage(operation)
         case .scenario: break
         }
     }
@@ -202,7 +203,7 @@ final class Clients: @unchecked Sendable {
 
     private func submit(_ operation: Operation, at node: Int, attempt: Int) {
         guard attempt < Self.maxAttempts else { return }
-        guard isReachable(node) else { return retrySubmission(operation, after: node, attempt: attempt) }
+        guard isReachable(node) else { return retrySubmission(operation, failedOnNode: node, attempt: attempt) }
         var draw = SeededGenerator(seed: operation.salt &+ UInt64(attempt))
         let tasks = plan.tasks(of: operation, attempt: attempt).map { task in
             var task = task
@@ -210,7 +211,9 @@ final class Clients: @unchecked Sendable {
             return task
         }
         let serials = tasks.map { PlannedTask.serialNumber(of: $0.spec) ?? "" }
-        for (serial, task) in zip(serials, tasks) { submissions.recordSent(serial, task, at: world.now) }
+        for (serial, task) in zip(serials, tasks) {
+            submissions.recordSentTask(serialNumber: serial, task: task, at: world.now)
+        }
         counters.submissions += tasks.count
         let specs = tasks.map(\.spec)
         let requestedAt = world.now
@@ -221,8 +224,10 @@ final class Clients: @unchecked Sendable {
                 counters.withoutResponse += tasks.count
                 return
             }
-            handleSubmissionOutcomes(outcomes, serials, operation, node, attempt)
-            // Exclude tasks with a key, because only the key's home node can accept them.
+            handleSubmissionOutcomes(
+                outcomes, serialNumbers: serials, operation: operation, node: node, attempt: attempt)
+            // Exclude tasks with a key, because only the node that is responsible for the key can accept them, and that
+            // node may be full.
             let full = zip(tasks, outcomes).count { task, outcome in
                 guard case .rejected(.full) = outcome else { return false }
                 return task.spec.homeShard == nil
@@ -239,7 +244,7 @@ final class Clients: @unchecked Sendable {
     }
 
     private func handleSubmissionOutcomes(
-        _ outcomes: [SubmissionOutcome], _ serials: [String], _ operation: Operation, _ node: Int, _ attempt: Int
+        _ outcomes: [SubmissionOutcome], serialNumbers serials: [String], operation: Operation, node: Int, attempt: Int
     ) {
         var accepted: [AcceptedTask] = []
         var rejected = 0
@@ -247,13 +252,13 @@ final class Clients: @unchecked Sendable {
             switch outcome {
             case .accepted(let task):
                 accepted.append(task)
-                submissions.recordResponse(serial, .accepted(task.id), at: world.now)
+                submissions.recordResponse(serialNumber: serial, disposition: .accepted(task.id), at: world.now)
             case .rejected(.unconfirmed(let id)):
                 counters.unconfirmed += 1
-                submissions.recordResponse(serial, .unconfirmed(id), at: world.now)
+                submissions.recordResponse(serialNumber: serial, disposition: .unconfirmed(id), at: world.now)
             case .rejected:
                 rejected += 1
-                submissions.recordResponse(serial, .rejected, at: world.now)
+                submissions.recordResponse(serialNumber: serial, disposition: .rejected, at: world.now)
             }
         }
         counters.accepted += accepted.count
@@ -265,13 +270,13 @@ final class Clients: @unchecked Sendable {
             "node \(node) accepts \(count) of \(serials.count) tasks (\(serials.first ?? ""))"
                 + (first.map { ", first \($0)" } ?? "") + (rejected > 0 ? ", rejects \(rejected)" : ""))
         if !accepted.isEmpty { report(.accepted(accepted, by: node)) }
-        if rejected == serials.count { retrySubmission(operation, after: node, attempt: attempt) }
+        if rejected == serials.count { retrySubmission(operation, failedOnNode: node, attempt: attempt) }
         if operation.kind == .submitAndWait, let task = accepted.first {
             lookUpTask(task.id, wait: .seconds(20), at: node)
         }
     }
 
-    private func retrySubmission(_ operation: Operation, after node: Int, attempt: Int) {
+    private func retrySubmission(_ operation: Operation, failedOnNode node: Int, attempt: Int) {
         let next = (node + 1) % world.nodes.count
         world.schedule(after: Self.retryDelay) { [self] in submit(operation, at: next, attempt: attempt + 1) }
     }
@@ -286,13 +291,13 @@ final class Clients: @unchecked Sendable {
             guard let response else { return }
             if case .unavailable = response { counters.unavailable += 1 }
             report(.task(id, response, by: node, requestedAt: requestedAt))
-            if !isRecheck, response.reportsFinishedTask { recheckAtOtherNodes(id, after: node) }
+            if !isRecheck, response.reportsFinishedTask { repeatLookup(of: id, onNodesOtherThan: node) }
         }
     }
 
     /// Sometimes looks up a finished task on all other nodes. Every node must report the outcome, even a primary that
     /// does not yet know it was deposed.
-    private func recheckAtOtherNodes(_ id: TaskID, after node: Int) {
+    private func repeatLookup(of id: TaskID, onNodesOtherThan node: Int) {
         guard recheckRandom.drawBool(percent: 30) else { return }
         for other in world.nodes.indices where other != node {
             world.schedule(after: .milliseconds(Int64(recheckRandom.drawLogUniform(in: 1...500) - 1))) { [self] in
@@ -301,7 +306,8 @@ final class Clients: @unchecked Sendable {
         }
     }
 
-    /// Cancels the task with a probability of 25%, because cancelled tasks do not exercise completion.
+    /// Cancels the task with a probability of 25%. Cancellations are kept rare, because a cancelled task does not test
+    /// the completion path.
     private func maybeCancelTask(_ id: TaskID, at node: Int) {
         guard isReachable(node), random.drawBool(percent: 25) else { return }
         submissions.recordCancelRequest(id)
@@ -311,24 +317,24 @@ final class Clients: @unchecked Sendable {
         } _: { [self] response in
             guard let response else { return }
             report(.cancel(id, response, by: node, requestedAt: requestedAt))
-            if case .success(.cancelled) = response { recheckAtOtherNodes(id, after: node) }
+            if case .success(.cancelled) = response { repeatLookup(of: id, onNodesOtherThan: node) }
         }
     }
 
-    private func requestStatus(_ node: Int) {
+    private func requestStatus(fromNode node: Int) {
         guard isReachable(node) else { return }
         callService("a status request", at: node) {
             await $0.monitoring.clusterReport()
         } _: { [self] cluster in
             if let cluster { report(.status(cluster)) }
-            requestLiveStats(node)
+            requestLiveStats(fromNode: node)
         }
     }
 
-    private func requestLiveStats(_ node: Int) {
+    private func requestLiveStats(fromNode node: Int) {
         guard isReachable(node) else { return }
         callService("a metrics history request", at: node) {
-            await $0.monitoring.recentSamples(seconds: Limits.statsSamples)
+            await $0.monitoring.recentSamples(lastSeconds: Limits.statsSamples)
         } _: { [self] history in
             guard let history, isReachable(node) else { return }
             let requestedAt = world.now

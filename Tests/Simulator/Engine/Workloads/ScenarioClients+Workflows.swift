@@ -7,18 +7,20 @@ import ApusTaskLedger
 extension ScenarioClients {
     private static let group = "many"
 
-    func submitWorkflow(_ number: Int) {
+    func submitWorkflow(operationNumber number: Int) {
         let name = "\(ScenarioTask.queue) \(number)"
-        var draft = makeDraft(name)
+        var draft = makeWorkflowDraft(named: name)
         var more: [WorkflowDraft.Step] = []
         if draft.steps.contains(where: { $0.spec.group != nil }), random.drawBool(percent: 40) {
             draft.steps.append(WorkflowDraft.Step(ref: TaskSpec.gateRef, spec: TaskSpec(type: TaskSpec.waitType)))
-            more = (0..<Int.random(in: 1...4, using: &random)).map { makeGroupMember("later\($0)", after: []) }
+            more = (0..<Int.random(in: 1...4, using: &random)).map {
+                makeGroupMember(ref: "later\($0)", parentIndexes: [])
+            }
         }
         let candidates = draft.steps.indices.filter { !draft.steps[$0].spec.isExternalWait }
         var broken: [String] = []
         for index in candidates.shuffled(using: &random).prefix(random.pickWeighted([(0, 2), (1, 6), (2, 2)])) {
-            draft.steps[index].spec.payload = makeScenarioTask(.failsPermanently).payload
+            draft.steps[index].spec.payload = makeScenarioTask(ending: .failsPermanently).payload
             broken.append(draft.steps[index].ref)
         }
         sent.sentAt[name] = world.now
@@ -29,24 +31,26 @@ extension ScenarioClients {
             sent.accepted += tasks.map(\.id)
             for (step, task) in zip(draft.steps, tasks.dropFirst()) where step.spec.isExternalWait {
                 if step.ref == TaskSpec.gateRef {
-                    extendWorkflow(root, more, gate: task.id)
+                    extendWorkflow(root, with: more, thenCompleting: task.id)
                 } else {
                     completeExternally(task.id)
                 }
             }
-            if !broken.isEmpty { retryWorkflow(root, broken, tries: 8) }
-            if random.drawBool(percent: 10) { cancelWorkflow(root, within: 10_000) }
+            if !broken.isEmpty { retryWorkflow(root, failingStepRefs: broken, remainingTries: 8) }
+            if random.drawBool(percent: 10) { cancelWorkflow(root, withinMilliseconds: 10_000) }
         }
     }
 
     /// Submits an `apus.workflow` task with a chain of two steps. Half of these tasks are cancelled, some of them
     /// immediately.
-    func submitNestedWorkflow(_ number: Int) {
-        // The nested workflow needs an idempotency key, and would wait a day for key capacity.
+    func submitNestedWorkflow(operationNumber number: Int) {
+        // Skip runs with a small limit on idempotency keys, because the nested workflow needs a key and could wait a
+        // day for capacity.
         guard plan.options["key-bytes"] == 0 else { return }
         let steps = (0..<2).map { _ in
             let payload = String(
-                decoding: makeScenarioTask(random.drawBool(percent: 15) ? .failsPermanently : .completes).payload,
+                decoding: makeScenarioTask(ending: random.drawBool(percent: 15) ? .failsPermanently : .completes)
+                    .payload,
                 as: UTF8.self)
             return
                 #"{"task_type": "\#(SimulatedHandler.taskType)", "queue": "\#(ScenarioTask.queue)", "max_retries": 2, "payload": \#(payload)}"#
@@ -55,15 +59,15 @@ extension ScenarioClients {
             #"{"name": "\#(ScenarioTask.queue) nested \#(number)", "chain": [\#(steps.joined(separator: ","))]}"#
         submit(TaskSpec(type: TaskSpec.nestedType, payload: Array(workflow.utf8), queue: ScenarioTask.queue)) {
             [self] id in
-            if random.drawBool(percent: 50) { cancelWorkflow(id, within: 1000) }
+            if random.drawBool(percent: 50) { cancelWorkflow(id, withinMilliseconds: 1000) }
         }
     }
 
-    private func makeDraft(_ name: String) -> WorkflowDraft {
+    private func makeWorkflowDraft(named name: String) -> WorkflowDraft {
         var steps: [WorkflowDraft.Step] = []
         func drawParents() -> [Int] { steps.indices.filter { _ in random.drawBool(percent: 60) } }
         for index in 0..<Int.random(in: 1...3, using: &random) {
-            steps.append(makeStep("s\(index)", after: drawParents()))
+            steps.append(makeStep(ref: "s\(index)", parentIndexes: drawParents()))
         }
         if random.drawBool(percent: 15) {
             var spec = makeApprovalSpec()
@@ -73,15 +77,17 @@ extension ScenarioClients {
         var last = [steps.count - 1]
         if random.drawBool(percent: 70) {
             let parents = drawParents()
-            steps += (0..<Int.random(in: 1...6, using: &random)).map { makeGroupMember("g\($0)", after: parents) }
-            var join = makeStep("join", after: random.drawBool(percent: 30) ? last : [])
+            steps += (0..<Int.random(in: 1...6, using: &random)).map {
+                makeGroupMember(ref: "g\($0)", parentIndexes: parents)
+            }
+            var join = makeStep(ref: "join", parentIndexes: random.drawBool(percent: 30) ? last : [])
             join.spec.join = TaskSpec.Join(
                 group: Self.group, onFailure: random.pickWeighted([(.cancel, 3), (.fail, 1), (.run, 2)]),
                 timeoutMilliseconds: random.drawBool(percent: 20) ? UInt64(random.drawLogUniform(in: 100...8000)) : nil)
             steps.append(join)
             last = [steps.count - 1]
         }
-        steps.append(makeStep("last", after: last))
+        steps.append(makeStep(ref: "last", parentIndexes: last))
         let callbacks = WorkflowPlan.Occasion.allCases.filter { _ in random.drawBool(percent: 30) }
         let kind = Int.random(in: 0..<4, using: &random)
         var plan = WorkflowPlan(stopsOnFailure: kind > 1, callbacks: callbacks.map { .init($0, makeFollowUp()) })
@@ -93,18 +99,18 @@ extension ScenarioClients {
         return WorkflowDraft(name: name, plan: plan, steps: steps)
     }
 
-    private func makeStep(_ ref: String, after parents: [Int]) -> WorkflowDraft.Step {
+    private func makeStep(ref: String, parentIndexes parents: [Int]) -> WorkflowDraft.Step {
         var scenarioTask = makeScenarioTask()
-        if random.drawBool(percent: 10) { scenarioTask.pauses = [drawPause()] }
-        var spec = makeSpec(scenarioTask)
+        if random.drawBool(percent: 10) { scenarioTask.pauses = [drawSuspension()] }
+        var spec = makeSpec(for: scenarioTask)
         if !parents.isEmpty { spec.dependencies.onFailure = random.drawBool(percent: 85) ? .cancel : .run }
         if random.drawBool(percent: 5), let name = scheduleSignal() { spec.addDependency(onSignal: name) }
         return WorkflowDraft.Step(
             ref: ref, spec: spec, parents: parents, compensation: random.drawBool(percent: 60) ? makeFollowUp() : nil)
     }
 
-    private func makeGroupMember(_ ref: String, after parents: [Int]) -> WorkflowDraft.Step {
-        var step = makeStep(ref, after: parents)
+    private func makeGroupMember(ref: String, parentIndexes parents: [Int]) -> WorkflowDraft.Step {
+        var step = makeStep(ref: ref, parentIndexes: parents)
         step.compensation = nil
         step.spec.group = Self.group
         return step
@@ -113,41 +119,44 @@ extension ScenarioClients {
     private func makeFollowUp() -> FollowUp {
         FollowUp(
             type: SimulatedHandler.taskType,
-            payload: makeScenarioTask(random.drawBool(percent: 8) ? .failsPermanently : .completes).payload,
+            payload: makeScenarioTask(ending: random.drawBool(percent: 8) ? .failsPermanently : .completes).payload,
             queue: ScenarioTask.queue)
     }
 
     /// Adds the second part of a workflow, and then completes the gate step to signal that no more steps follow.
-    private func extendWorkflow(_ root: TaskID, _ steps: [WorkflowDraft.Step], gate: TaskID) {
-        callRandomNode("an extension of \(root)", within: 3000) {
+    private func extendWorkflow(_ root: TaskID, with steps: [WorkflowDraft.Step], thenCompleting: TaskID) {
+        callRandomNode("an extension of \(root)", withinMilliseconds: 3000) {
             await $0.captureResult { try await $0.workflows.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }
         } _: { [self] outcome in
             if case .success(.accepted(let ids))? = outcome { sent.accepted += ids }
-            completeExternally(gate, within: 1000)
+            completeExternally(thenCompleting, withinMilliseconds: 1000)
         }
     }
 
-    /// Retries a workflow, whether or not it has failed yet. Each retry fixes the payload of one failing step, or
-    /// sometimes of none.
-    private func retryWorkflow(_ root: TaskID, _ broken: [String], tries: Int) {
-        guard tries > 0, !broken.isEmpty else { return }
+    /// Retries a workflow repeatedly, whether or not it has failed yet. Most retries replace the payload of one failing
+    /// step with a payload that succeeds.
+    private func retryWorkflow(_ root: TaskID, failingStepRefs broken: [String], remainingTries: Int) {
+        guard remainingTries > 0, !broken.isEmpty else { return }
         let refs = random.drawBool(percent: 80) ? Array(broken.shuffled(using: &random).prefix(1)) : []
         let payloads = refs.map { NewPayload(ref: $0, payload: makeScenarioTask().payload) }
         sent.workflows[root, default: .init()].retriesRequested += 1
         world.schedule(after: .milliseconds(300)) { [self] in
-            callRandomNode("a retry of \(root)", within: 8000) {
+            callRandomNode("a retry of \(root)", withinMilliseconds: 8000) {
                 await $0.captureResult { try await $0.tasks.applyChange(.retryWithPayloads(payloads), to: root) }
             } _: { [self] outcome in
-                guard case .success(.applied)? = outcome else { return retryWorkflow(root, broken, tries: tries - 1) }
+                guard case .success(.applied)? = outcome else {
+                    return retryWorkflow(root, failingStepRefs: broken, remainingTries: remainingTries - 1)
+                }
                 sent.workflows[root]?.retriesConfirmed += 1
-                retryWorkflow(root, broken.filter { !refs.contains($0) }, tries: tries - 1)
+                retryWorkflow(
+                    root, failingStepRefs: broken.filter { !refs.contains($0) }, remainingTries: remainingTries - 1)
             }
         }
     }
 
-    func cancelWorkflow(_ root: TaskID, within delay: Int) {
+    func cancelWorkflow(_ root: TaskID, withinMilliseconds delay: Int) {
         sent.workflows[root, default: .init()].isCancelRequested = true
-        callRandomNode("the cancellation of \(root)", within: delay) {
+        callRandomNode("the cancellation of \(root)", withinMilliseconds: delay) {
             await $0.captureResult { try await $0.tasks.cancel(root) }.map { _ in true }
         } _: { _ in
         }

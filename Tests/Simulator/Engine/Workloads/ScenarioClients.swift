@@ -35,11 +35,11 @@ final class ScenarioClients: @unchecked Sendable {
         switch Int.random(in: 0..<12, using: &random) {
         case 0..<3: sendUniqueKeyBurst()
         case 3: submitApproval()
-        case 4: submitSignalWaiters()
-        case 5..<7: submitPausingTask()
+        case 4: submitTasksAwaitingSignal()
+        case 5..<7: submitSuspendingTask()
         case 7: storeFile()
-        case 8: submitNestedWorkflow(operation.number)
-        default: submitWorkflow(operation.number)
+        case 8: submitNestedWorkflow(operationNumber: operation.number)
+        default: submitWorkflow(operationNumber: operation.number)
         }
     }
 
@@ -48,25 +48,27 @@ final class ScenarioClients: @unchecked Sendable {
     /// Calls a random running node after a random delay of less than `delay` milliseconds. `completion` receives nil if
     /// there is no response.
     func callRandomNode<Value: Sendable>(
-        _ what: String, within delay: Int = 1, _ body: @escaping @Sendable (any ClusterService) async -> Value,
+        _ callDescription: String, withinMilliseconds delay: Int = 1,
+        _ body: @escaping @Sendable (any ClusterService) async -> Value,
         _ completion: @escaping @Sendable (Value?) -> Void
     ) {
         world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 1...delay) - 1))) { [self] in
             let node = world.nodes.indices.filter(clients.isReachable).randomElement(using: &random) ?? 0
-            clients.callService(what, at: node, body) { [self] value in
-                clients.eventLog.record(world.now, "node \(node) responds to \(what): \("\(value as Any)".prefix(160))")
+            clients.callService(callDescription, at: node, body) { [self] value in
+                clients.eventLog.record(
+                    world.now, "node \(node) responds to \(callDescription): \("\(value as Any)".prefix(160))")
                 completion(value)
             }
         }
     }
 
-    func makeScenarioTask(_ end: ScenarioTask.End = .completes) -> ScenarioTask {
+    func makeScenarioTask(ending end: ScenarioTask.End = .completes) -> ScenarioTask {
         lastNumber += 1
         let length = max(1, random.drawLogUniform(in: 1...400) * plan.workPercent / 100)
         return ScenarioTask(number: lastNumber, milliseconds: 2 * UInt32(length), end: end)
     }
 
-    func makeSpec(_ scenarioTask: ScenarioTask) -> TaskSpec {
+    func makeSpec(for scenarioTask: ScenarioTask) -> TaskSpec {
         let isForWorker = plan.options["workers"] > 0 && random.drawBool(percent: 40)
         return TaskSpec(
             type: isForWorker ? SimulatedWorkers.taskType : SimulatedHandler.taskType, payload: scenarioTask.payload,
@@ -75,8 +77,10 @@ final class ScenarioClients: @unchecked Sendable {
 
     /// Submits a task once, and calls `next` if the task is acknowledged. Without a response, the task may or may not
     /// exist.
-    func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
-        callRandomNode("a scenario task submission", within: delay) {
+    func submit(
+        _ spec: TaskSpec, withinMilliseconds delay: Int = 1, onAccepted next: (@Sendable (TaskID) -> Void)? = nil
+    ) {
+        callRandomNode("a scenario task submission", withinMilliseconds: delay) {
             await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             guard case .accepted(let task)?? = outcome else { return }
@@ -107,13 +111,14 @@ final class ScenarioClients: @unchecked Sendable {
         let delay = random.drawBool(percent: 25) ? 0 : UInt64(random.drawLogUniform(in: 50...4000))
         for _ in 0..<Int.random(in: 2...6, using: &random) {
             let scenarioTask = makeScenarioTask()
-            var spec = makeSpec(scenarioTask)
+            var spec = makeSpec(for: scenarioTask)
             spec.type =
                 plan.options["workers"] > 0 && place % 2 == 0 ? SimulatedWorkers.taskType : SimulatedHandler.taskType
             spec.delay = min(delay, unique.maxDelayMilliseconds ?? delay)
             spec.unique = unique
             if unique.key == Self.alignedKey {
-                // Each request reads its own clock, so a request may arrive after a request of the next window.
+                // Add a random offset to simulate clients with different clocks, so that a request may arrive after a
+                // request of the next window.
                 let time = UInt64(world.now.nanoseconds / 1_000_000) + UInt64.random(in: 0..<4000, using: &random)
                 let remainder = Self.alignment - time % Self.alignment
                 spec.delay = remainder
@@ -121,22 +126,22 @@ final class ScenarioClients: @unchecked Sendable {
             }
             spec.orderingKey = Uniqueness.orderingKey(for: BodyDigest(high: plan.seed, low: UInt64(place)))
             if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
-            // A request without an idempotency key leaves a marker whose size the home only estimates, so runs with a
-            // key limit always send a key.
+            // Always send an idempotency key if the run limits key memory. Without a key, the node stores a
+            // deduplication marker whose size it only estimates.
             if random.drawBool(percent: 50) || plan.options["key-bytes"] > 0 {
                 spec.idempotency = TaskSpec.Idempotency(
                     key: "errand \(scenarioTask.number)", body: BodyDigest(high: 1, low: 2))
             }
             sent.requests[scenarioTask.number] = SubmittedScenarios.Request(spec: spec, sentAt: world.now)
-            sendUniqueKeyRequest(spec, scenarioTask.number, attempt: 0)
+            sendUniqueKeyRequest(spec, requestNumber: scenarioTask.number, attempt: 0)
         }
     }
 
     /// Sends a request with a unique key. A request that also has an idempotency key is resent until it is accepted,
     /// and sometimes afterwards.
-    private func sendUniqueKeyRequest(_ spec: TaskSpec, _ number: Int, attempt: Int) {
+    private func sendUniqueKeyRequest(_ spec: TaskSpec, requestNumber number: Int, attempt: Int) {
         guard attempt < Clients.maxAttempts else { return }
-        callRandomNode("request \(number)", within: 4000) {
+        callRandomNode("request \(number)", withinMilliseconds: 4000) {
             await $0.submission.submit([spec]).first
         } _: { [self] outcome in
             switch outcome ?? nil {
@@ -148,7 +153,7 @@ final class ScenarioClients: @unchecked Sendable {
             case .rejected(.unconfirmed), nil: break
             case .rejected: sent.requests[number]?.isRejected = spec.idempotency == nil
             }
-            if spec.idempotency != nil { sendUniqueKeyRequest(spec, number, attempt: attempt + 1) }
+            if spec.idempotency != nil { sendUniqueKeyRequest(spec, requestNumber: number, attempt: attempt + 1) }
         }
     }
 
@@ -171,30 +176,34 @@ final class ScenarioClients: @unchecked Sendable {
             spec.dependencies = TaskDependencies(parents: [last], onFailure: .run)
         }
         submit(spec) { [self] id in
-            var child = self.makeSpec(makeScenarioTask())
+            var child = self.makeSpec(for: makeScenarioTask())
             child.dependencies = TaskDependencies(
                 parents: [id], onFailure: random.drawBool(percent: 50) ? .run : .cancel)
-            submit(child, within: 8000)
+            submit(child, withinMilliseconds: 8000)
             for _ in 0..<Int.random(in: 0...3, using: &random) { completeExternally(id, mayFail: true) }
         }
     }
 
-    /// Records a new external completion for `target`, and returns its index and value. The value is either small,
-    /// above the inline limit of some runs, or above the inline limit of every run.
-    private func registerCompletion(for target: SubmittedScenarios.Target, isFailure: Bool = false) -> (
+    /// Records that a client will complete `target`. Returns the index in `sent.completions` and the value to send. The
+    /// value has about 1, 1,100 or 66,000 bytes, to test results below and above the size limit for storage in the
+    /// ledger.
+    private func recordExternalCompletion(for target: SubmittedScenarios.Target, isFailure: Bool = false) -> (
         place: Int, value: [UInt8]
     ) {
         let bytes =
             random.pickWeighted([(1, 12), (1100, 7), (66_000, 1)]) + sent.completions.count { $0.target == target }
         sent.completions.append(SubmittedScenarios.Completion(target: target, bytes: isFailure ? nil : bytes))
-        return (sent.completions.count - 1, SubmittedScenarios.makeValue(byteCount: bytes))
+        return (sent.completions.count - 1, SubmittedScenarios.makeResultValue(byteCount: bytes))
     }
 
-    func completeExternally(_ id: TaskID, signal: String? = nil, mayFail: Bool = false, within delay: Int = 8000) {
+    func completeExternally(
+        _ id: TaskID, signal: String? = nil, mayFail: Bool = false, withinMilliseconds delay: Int = 8000
+    ) {
         let isFailure = mayFail && random.drawBool(percent: 20)
-        let (place, value) = registerCompletion(for: signal.map { .signal($0) } ?? .task(id), isFailure: isFailure)
+        let (place, value) = recordExternalCompletion(
+            for: signal.map { .signal($0) } ?? .task(id), isFailure: isFailure)
         let failure = TaskFailure(type: SubmittedScenarios.declined, message: "the client says so", isRetryable: false)
-        callRandomNode("the external completion of \(id)", within: delay) {
+        callRandomNode("the external completion of \(id)", withinMilliseconds: delay) {
             await $0.captureResult {
                 try await $0.tasks.completeExternally(id, with: isFailure ? .failure(failure) : .value(value))
             }
@@ -209,10 +218,10 @@ final class ScenarioClients: @unchecked Sendable {
         }
     }
 
-    /// Returns the name of a signal to wait for. A new signal is sent up to twice, before or after a task waits for it.
+    /// Returns the name of a new or existing signal for a task to wait for. For a new signal, also schedules up to two
+    /// requests that send it.
     ///
-    /// Returns nil if key capacity is limited, because a signal uses capacity when its value arrives, even beyond the
-    /// limit.
+    /// Returns nil if the run limits key memory, because a signal's value is stored even when that exceeds the limit.
     func scheduleSignal() -> String? {
         guard plan.options["key-bytes"] == 0 else { return nil }
         if random.drawBool(percent: 25),
@@ -222,8 +231,8 @@ final class ScenarioClients: @unchecked Sendable {
         }
         let name = "signal \(makeScenarioTask().number)"
         for _ in 0..<random.pickWeighted([(0, 1), (1, 6), (2, 3)]) {
-            let (place, value) = registerCompletion(for: .signal(name))
-            callRandomNode("the \(name)", within: 10_000) {
+            let (place, value) = recordExternalCompletion(for: .signal(name))
+            callRandomNode("the \(name)", withinMilliseconds: 10_000) {
                 await $0.sendSignal(name, value: value)
             } _: { [self] outcome in
                 guard case .stored(let id, let isRecorded)? = outcome else { return }
@@ -236,26 +245,26 @@ final class ScenarioClients: @unchecked Sendable {
 
     private func storeFile() {
         let file = StoredFile(
-            SubmittedScenarios.makeValue(byteCount: random.pickWeighted([(1, 12), (1100, 7), (66_000, 1)])))
+            SubmittedScenarios.makeResultValue(byteCount: random.pickWeighted([(1, 12), (1100, 7), (66_000, 1)])))
         callRandomNode("a file") {
-            await $0.storeFile(file, for: 86_400_000)
+            await $0.storeFile(file, retentionMilliseconds: 86_400_000)
         } _: { [self] outcome in
             if case .stored(let id, _)? = outcome { sent.accepted.append(id) }
         }
     }
 
-    private func submitSignalWaiters() {
+    private func submitTasksAwaitingSignal() {
         guard let name = scheduleSignal() else { return }
         for _ in 0..<Int.random(in: 1...2, using: &random) {
-            var spec = makeSpec(makeScenarioTask())
+            var spec = makeSpec(for: makeScenarioTask())
             spec.addDependency(onSignal: name)
-            submit(spec, within: 10_000)
+            submit(spec, withinMilliseconds: 10_000)
         }
     }
 
     // MARK: Suspended attempts
 
-    func drawPause() -> ScenarioTask.Pause {
+    func drawSuspension() -> ScenarioTask.Pause {
         var pause = ScenarioTask.Pause(isAny: random.drawBool(percent: 30))
         if random.drawBool(percent: 70) {
             for _ in 0..<Int.random(in: 1...2, using: &random) {
@@ -269,10 +278,10 @@ final class ScenarioClients: @unchecked Sendable {
         return pause
     }
 
-    private func submitPausingTask() {
-        var scenarioTask = makeScenarioTask(random.drawBool(percent: 30) ? .failsRetryably : .completes)
-        scenarioTask.pauses = (0..<Int.random(in: 1...3, using: &random)).map { _ in drawPause() }
-        submit(makeSpec(scenarioTask))
+    private func submitSuspendingTask() {
+        var scenarioTask = makeScenarioTask(ending: random.drawBool(percent: 30) ? .failsRetryably : .completes)
+        scenarioTask.pauses = (0..<Int.random(in: 1...3, using: &random)).map { _ in drawSuspension() }
+        submit(makeSpec(for: scenarioTask))
     }
 
     // MARK: Cleanup
@@ -286,16 +295,16 @@ final class ScenarioClients: @unchecked Sendable {
         }
         for record in records.sorted(by: { $0.id < $1.id }) where !record.status.isFinal {
             if record.spec.isSignal {
-                completeExternally(record.id, signal: record.spec.unique?.key, within: 1)
+                completeExternally(record.id, signal: record.spec.unique?.key, withinMilliseconds: 1)
             } else if record.spec.isExternalWait, record.spec.expiry == nil || record.spec.storesValue,
                 record.pendingParents.isEmpty
             {
-                completeExternally(record.id, within: 1)
+                completeExternally(record.id, withinMilliseconds: 1)
             } else if record.spec.plan?.pausesOnFailure == true {
                 let steps = records.filter { $0.spec.workflow?.workflow == record.id && $0.id != record.id }
                 guard steps.allSatisfy(\.status.isFinal), steps.contains(where: { $0.status != .completed })
                 else { continue }
-                cancelWorkflow(record.id, within: 1)
+                cancelWorkflow(record.id, withinMilliseconds: 1)
             }
         }
     }

@@ -24,8 +24,8 @@ final class SimulatedWorkers: @unchecked Sendable {
         var node: Int
         let slots: Int
         var leaseDuration: Duration
-        /// Whether the worker lists its leases in each request. A worker that does not needs a lease duration that
-        /// covers a whole task, because nothing renews its leases.
+        /// Whether the worker lists the leases that it holds in each request, which renews them. If false, the lease
+        /// duration must cover a whole task.
         var reportsHeldLeases = true
         /// The number of the current lease request. Responses to earlier requests are ignored.
         var requestNumber = 0
@@ -56,19 +56,19 @@ final class SimulatedWorkers: @unchecked Sendable {
     }
 
     func start() {
-        for index in workers.indices {
+        for workerIndex in workers.indices {
             world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 1...2000)))) { [self] in
-                requestTasks(index)
+                requestTasks(forWorkerAt: workerIndex)
             }
-            scheduleFault(index)
+            scheduleFault(forWorkerAt: workerIndex)
         }
     }
 
     /// Stops injecting faults into the workers.
     func stopFaults() { isHealed = true }
 
-    private func workerName(at index: Int) -> NodeName {
-        guard let name = NodeName("w\(index)-\(workers[index].incarnation)") else {
+    private func workerName(at workerIndex: Int) -> NodeName {
+        guard let name = NodeName("w\(workerIndex)-\(workers[workerIndex].incarnation)") else {
             preconditionFailure("invalid worker name")
         }
         return name
@@ -76,61 +76,61 @@ final class SimulatedWorkers: @unchecked Sendable {
 
     // MARK: Faults
 
-    private func scheduleFault(_ index: Int) {
+    private func scheduleFault(forWorkerAt workerIndex: Int) {
         world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 2000...120_000)))) { [self] in
             guard !isHealed else { return }
-            injectFault(index)
-            scheduleFault(index)
+            killOrPauseWorker(at: workerIndex)
+            scheduleFault(forWorkerAt: workerIndex)
         }
     }
 
-    private func injectFault(_ index: Int) {
-        guard !workers[index].isDown else { return }
-        workers[index].isDown = true
-        workers[index].requestNumber += 1
+    private func killOrPauseWorker(at workerIndex: Int) {
+        guard !workers[workerIndex].isDown else { return }
+        workers[workerIndex].isDown = true
+        workers[workerIndex].requestNumber += 1
         let isKilled = random.drawBool(percent: 60)
-        eventLog.record(world.now, "worker \(self.workerName(at: index)) is \(isKilled ? "killed" : "stopped")")
-        for (_, held) in leases(of: index) where !held.isFinished {
+        eventLog.record(world.now, "worker \(self.workerName(at: workerIndex)) is \(isKilled ? "killed" : "stopped")")
+        for (_, held) in leases(ofWorkerAt: workerIndex) where !held.isFinished {
             if isKilled {
                 world.observations.recordRunEnd(held.run, .interrupted)
             } else {
-                world.observations.recordPause(ofRun: held.run)
+                world.observations.recordPause(ofRunAt: held.run)
             }
         }
         if isKilled {
-            workers[index].held = [:]
-            workers[index].incarnation += 1
+            workers[workerIndex].held = [:]
+            workers[workerIndex].incarnation += 1
         }
         world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 10...60_000)))) { [self] in
-            workers[index].isDown = false
-            requestTasks(index)
+            workers[workerIndex].isDown = false
+            requestTasks(forWorkerAt: workerIndex)
         }
     }
 
     /// Returns the worker's leases in a deterministic order.
-    private func leases(of index: Int) -> [(WorkerLease, HeldTask)] {
-        workers[index].held.sorted { $0.value.run < $1.value.run }.map { ($0.key, $0.value) }
+    private func leases(ofWorkerAt workerIndex: Int) -> [(WorkerLease, HeldTask)] {
+        workers[workerIndex].held.sorted { $0.value.run < $1.value.run }.map { ($0.key, $0.value) }
     }
 
     // MARK: Leasing
 
-    private func requestTasks(_ index: Int) {
-        guard !workers[index].isDown else { return }
-        workers[index].requestNumber += 1
-        let worker = workers[index]
+    private func requestTasks(forWorkerAt workerIndex: Int) {
+        guard !workers[workerIndex].isDown else { return }
+        workers[workerIndex].requestNumber += 1
+        let worker = workers[workerIndex]
         let node = worker.node
-        guard world.nodes[node].state == .up else { return switchToNextNode(index) }
+        guard world.nodes[node].state == .up else { return switchToNextNode(workerIndex: workerIndex) }
         let request = LeaseRequest(
-            worker: workerName(at: index), taskTypes: [Self.taskType],
+            worker: workerName(at: workerIndex), taskTypes: [Self.taskType],
             limit: worker.slots, wait: .seconds(Int64(random.drawLogUniform(in: 1...20)) - 1),
             leaseDuration: worker.leaseDuration,
-            heldLeases: worker.reportsHeldLeases ? leases(of: index).map(\.0) : nil)
+            heldLeases: worker.reportsHeldLeases ? leases(ofWorkerAt: workerIndex).map(\.0) : nil)
         let free = worker.slots - worker.held.count
         // A worker that does not report its leases only sends requests when it has a free slot. Its leases last for the
         // requested duration.
         guard worker.reportsHeldLeases || free > 0 else {
             world.schedule(after: .milliseconds(200)) { [self] in
-                if workers[index].requestNumber == worker.requestNumber { requestTasks(index) }
+                if workers[workerIndex].requestNumber == worker.requestNumber { requestTasks(forWorkerAt: workerIndex) }
             }
             return
         }
@@ -139,100 +139,113 @@ final class SimulatedWorkers: @unchecked Sendable {
         world.nodes[node].callService { [sentRequest] in
             await $0.workers.leaseTasks(sentRequest)
         } _: { [self] response in
-            guard workers[index].requestNumber == worker.requestNumber, !workers[index].isDown else { return }
-            handleLeaseResponse(response, index, from: node)
+            guard workers[workerIndex].requestNumber == worker.requestNumber, !workers[workerIndex].isDown else {
+                return
+            }
+            handleLeaseResponse(response, workerIndex: workerIndex, from: node)
         }
         world.schedule(after: request.wait + Self.requestTimeout) { [self] in
-            guard workers[index].requestNumber == worker.requestNumber, !workers[index].isDown else { return }
-            switchToNextNode(index)
+            guard workers[workerIndex].requestNumber == worker.requestNumber, !workers[workerIndex].isDown else {
+                return
+            }
+            switchToNextNode(workerIndex: workerIndex)
         }
     }
 
-    private func switchToNextNode(_ index: Int) {
-        workers[index].requestNumber += 1
-        let request = workers[index].requestNumber
-        workers[index].node = (workers[index].node + 1) % world.nodes.count
+    private func switchToNextNode(workerIndex: Int) {
+        workers[workerIndex].requestNumber += 1
+        let request = workers[workerIndex].requestNumber
+        workers[workerIndex].node = (workers[workerIndex].node + 1) % world.nodes.count
         world.schedule(after: .milliseconds(100)) { [self] in
-            if workers[index].requestNumber == request { requestTasks(index) }
+            if workers[workerIndex].requestNumber == request { requestTasks(forWorkerAt: workerIndex) }
         }
     }
 
-    private func handleLeaseResponse(_ response: LeaseResponse?, _ index: Int, from node: Int) {
+    private func handleLeaseResponse(_ response: LeaseResponse?, workerIndex: Int, from node: Int) {
         // Simulate a lost response, whose tasks never start.
-        if !isHealed, workers[index].reportsHeldLeases, random.drawBool(percent: 3) { return switchToNextNode(index) }
-        guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(index) }
-        for stopped in stopped { cancelTask(stopped.lease, index) }
-        for task in tasks { startTask(task, index, from: node) }
+        if !isHealed, workers[workerIndex].reportsHeldLeases, random.drawBool(percent: 3) {
+            return switchToNextNode(workerIndex: workerIndex)
+        }
+        guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(workerIndex: workerIndex) }
+        for stopped in stopped { cancelTask(stopped.lease, onWorkerAt: workerIndex) }
+        for task in tasks { startTask(task, onWorkerAt: workerIndex, leasedFrom: node) }
         if tasks.isEmpty, stopped.isEmpty {
-            let request = workers[index].requestNumber
+            let request = workers[workerIndex].requestNumber
             world.schedule(after: .milliseconds(20)) { [self] in
-                if workers[index].requestNumber == request { requestTasks(index) }
+                if workers[workerIndex].requestNumber == request { requestTasks(forWorkerAt: workerIndex) }
             }
         } else {
-            requestTasks(index)
+            requestTasks(forWorkerAt: workerIndex)
         }
     }
 
     // MARK: Running tasks
 
-    private func startTask(_ task: LeasedTask, _ index: Int, from node: Int) {
+    private func startTask(_ task: LeasedTask, onWorkerAt workerIndex: Int, leasedFrom node: Int) {
         let scenarioTasks = ScenarioTask.decodeAll(from: task.spec.isScenarioTask ? task.spec.payload : [])
         let scenarioScript = scenarioTasks.first.map { HandlerScript(milliseconds: $0.milliseconds) }
         guard let script = scenarioScript ?? HandlerScript(task.spec.payload) else { return }
         let attempt = task.lease.attempt
         let run = world.observations.recordRunStart(
-            attempt.id, attempt.token, node: node, start: world.nodes[node].startCount, worker: index,
+            attempt.id, attempt.token, node: node, nodeStartCount: world.nodes[node].startCount, worker: workerIndex,
             checkpoint: task.checkpoint)
         if !scenarioTasks.isEmpty {
             world.observations.inputs[run] = ScenarioTask.Input(scenarioTasks: scenarioTasks, awaited: task.awaited)
         }
-        workers[index].held[task.lease] = HeldTask(run: run, script: script)
-        let incarnation = workers[index].incarnation
+        workers[workerIndex].held[task.lease] = HeldTask(run: run, script: script)
+        let incarnation = workers[workerIndex].incarnation
         world.schedule(after: .milliseconds(Int64(script.milliseconds))) { [self] in
-            finishWhenResumed(task.lease, index, incarnation: incarnation)
+            finishTaskOnceUnpaused(task.lease, workerIndex: workerIndex, incarnation: incarnation)
         }
         guard script.savesCheckpoint else { return }
         world.schedule(after: .milliseconds(Int64(script.milliseconds / 2))) { [self] in
-            saveCheckpoint(task.lease, index, incarnation: incarnation)
+            saveCheckpoint(for: task.lease, workerIndex: workerIndex, incarnation: incarnation)
         }
     }
 
-    /// Sends a checkpoint to the worker's current node, without retries. A worker that cannot save continues its task.
-    private func saveCheckpoint(_ lease: WorkerLease, _ index: Int, incarnation: Int) {
-        let node = workers[index].node
-        guard workers[index].incarnation == incarnation, !workers[index].isDown, world.nodes[node].state == .up,
-            let held = workers[index].held[lease], !held.isFinished
+    /// Sends a checkpoint to the worker's current node, without retries. The task continues even if the checkpoint is
+    /// not saved.
+    private func saveCheckpoint(for lease: WorkerLease, workerIndex: Int, incarnation: Int) {
+        let node = workers[workerIndex].node
+        guard workers[workerIndex].incarnation == incarnation, !workers[workerIndex].isDown,
+            world.nodes[node].state == .up,
+            let held = workers[workerIndex].held[lease], !held.isFinished
         else { return }
-        let update = AttemptUpdate(attempt: lease.attempt, checkpoint: world.observations.makeCheckpoint(for: held.run))
+        let update = AttemptUpdate(
+            attempt: lease.attempt, checkpoint: world.observations.makeCheckpoint(forRunAt: held.run))
         world.nodes[node].callService {
             await $0.workers.reportProgress(update, for: lease)
         } _: { [self] response in
-            if response == .recorded { world.observations.recordCheckpointSaved(run: held.run) }
+            if response == .recorded { world.observations.recordCheckpointSaved(runIndex: held.run) }
         }
     }
 
     /// Finishes the task now, or as soon as the paused worker resumes.
-    private func finishWhenResumed(_ lease: WorkerLease, _ index: Int, incarnation: Int) {
-        guard workers[index].incarnation == incarnation, workers[index].held[lease]?.isFinished == false else { return }
-        guard workers[index].isDown else { return finishTask(lease, index) }
-        world.schedule(after: .milliseconds(100)) { [self] in finishWhenResumed(lease, index, incarnation: incarnation)
+    private func finishTaskOnceUnpaused(_ lease: WorkerLease, workerIndex: Int, incarnation: Int) {
+        guard workers[workerIndex].incarnation == incarnation, workers[workerIndex].held[lease]?.isFinished == false
+        else { return }
+        guard workers[workerIndex].isDown else { return finishTask(lease, onWorkerAt: workerIndex) }
+        world.schedule(after: .milliseconds(100)) { [self] in
+            finishTaskOnceUnpaused(lease, workerIndex: workerIndex, incarnation: incarnation)
         }
     }
 
-    private func cancelTask(_ lease: WorkerLease, _ index: Int) {
-        guard let held = workers[index].held[lease], !held.isFinished else { return }
+    private func cancelTask(_ lease: WorkerLease, onWorkerAt workerIndex: Int) {
+        guard let held = workers[workerIndex].held[lease], !held.isFinished else { return }
         world.observations.recordRunEnd(held.run, .cancelled)
-        workers[index].held[lease]?.isFinished = true
-        reportOutcome(lease, .released, index, at: workers[index].node, incarnation: workers[index].incarnation)
+        workers[workerIndex].held[lease]?.isFinished = true
+        reportOutcome(
+            for: lease, outcome: .released, workerIndex: workerIndex, to: workers[workerIndex].node,
+            incarnation: workers[workerIndex].incarnation)
     }
 
-    private func finishTask(_ lease: WorkerLease, _ index: Int) {
-        guard let held = workers[index].held[lease] else { return }
-        workers[index].held[lease]?.isFinished = true
+    private func finishTask(_ lease: WorkerLease, onWorkerAt workerIndex: Int) {
+        guard let held = workers[workerIndex].held[lease] else { return }
+        workers[workerIndex].held[lease]?.isFinished = true
         let isFailing = lease.attempt.token.attempt <= held.script.failures
         let outcome: LeaseOutcome
         switch (world.observations.inputs[held.run]?.scenarioTasks.first, held.script.outcome) {
-        case (let scenarioTask?, _): outcome = scenarioTask.finishRun(held.run, world.observations)
+        case (let scenarioTask?, _): outcome = scenarioTask.finishRun(at: held.run, in: world.observations)
         case (nil, .completes) where !isFailing:
             outcome = .completed(held.script.result)
             world.observations.recordRunEnd(held.run, .completed)
@@ -241,60 +254,67 @@ final class SimulatedWorkers: @unchecked Sendable {
             outcome = .failed(TaskFailure(type: "scripted", message: "the script says so", isRetryable: isRetryable))
             world.observations.recordRunEnd(held.run, .failed(isRetryable: isRetryable))
         }
-        let worker = workers[index]
-        // A combined request abandons the pending lease request and perhaps its response, so it counts as a fault.
+        let worker = workers[workerIndex]
+        // Combine the outcome with a lease request only before healing. The combined request abandons the pending lease
+        // request, whose response may be lost, so it counts as a fault.
         if !isHealed, worker.reportsHeldLeases, !worker.isDown, world.nodes[worker.node].state == .up,
             random.drawBool(percent: 50)
         {
-            reportOutcomeAndLease(lease, outcome, index)
+            reportOutcomeAndRequestTasks(for: lease, outcome: outcome, workerIndex: workerIndex)
         } else {
-            reportOutcome(lease, outcome, index, at: worker.node, incarnation: worker.incarnation)
+            reportOutcome(
+                for: lease, outcome: outcome, workerIndex: workerIndex, to: worker.node, incarnation: worker.incarnation
+            )
         }
     }
 
     /// Sends the outcome together with a request for more tasks, as the client libraries do.
-    private func reportOutcomeAndLease(_ lease: WorkerLease, _ outcome: LeaseOutcome, _ index: Int) {
-        workers[index].requestNumber += 1
-        let worker = workers[index]
+    private func reportOutcomeAndRequestTasks(for lease: WorkerLease, outcome: LeaseOutcome, workerIndex: Int) {
+        workers[workerIndex].requestNumber += 1
+        let worker = workers[workerIndex]
         let request = LeaseRequest(
-            worker: workerName(at: index), taskTypes: [Self.taskType], limit: worker.slots,
+            worker: workerName(at: workerIndex), taskTypes: [Self.taskType], limit: worker.slots,
             leaseDuration: worker.leaseDuration,
-            heldLeases: leases(of: index).map(\.0).filter { $0 != lease })
+            heldLeases: leases(ofWorkerAt: workerIndex).map(\.0).filter { $0 != lease })
         world.nodes[worker.node].callService {
             await $0.workers.reportOutcomes([(lease, outcome)], andLease: request)
         } _: { [self] response in
             if case .settled? = response?.verdicts.first {
                 finished += 1
-                if workers[index].incarnation == worker.incarnation { workers[index].held[lease] = nil }
+                if workers[workerIndex].incarnation == worker.incarnation { workers[workerIndex].held[lease] = nil }
             } else {
-                reportOutcome(lease, outcome, index, at: worker.node, incarnation: worker.incarnation)
+                reportOutcome(
+                    for: lease, outcome: outcome, workerIndex: workerIndex, to: worker.node,
+                    incarnation: worker.incarnation)
             }
-            guard workers[index].requestNumber == worker.requestNumber else { return }
-            handleLeaseResponse(response.map { .tasks($0.tasks, stopped: []) }, index, from: worker.node)
+            guard workers[workerIndex].requestNumber == worker.requestNumber else { return }
+            handleLeaseResponse(
+                response.map { .tasks($0.tasks, stopped: []) }, workerIndex: workerIndex, from: worker.node)
         }
         world.schedule(after: Self.requestTimeout) { [self] in
-            if workers[index].requestNumber == worker.requestNumber { switchToNextNode(index) }
+            if workers[workerIndex].requestNumber == worker.requestNumber { switchToNextNode(workerIndex: workerIndex) }
         }
     }
 
     /// Reports an outcome, and tries one node after another until the outcome is confirmed.
     private func reportOutcome(
-        _ lease: WorkerLease, _ outcome: LeaseOutcome, _ index: Int, at node: Int, incarnation: Int
+        for lease: WorkerLease, outcome: LeaseOutcome, workerIndex: Int, to node: Int, incarnation: Int
     ) {
-        guard workers[index].incarnation == incarnation else { return }
+        guard workers[workerIndex].incarnation == incarnation else { return }
         let retry: @Sendable () -> Void = { [self] in
             let next = (node + 1) % world.nodes.count
             world.schedule(after: .milliseconds(200)) { [self] in
-                reportOutcome(lease, outcome, index, at: next, incarnation: incarnation)
+                reportOutcome(
+                    for: lease, outcome: outcome, workerIndex: workerIndex, to: next, incarnation: incarnation)
             }
         }
-        guard world.nodes[node].state == .up, !workers[index].isDown else { return retry() }
+        guard world.nodes[node].state == .up, !workers[workerIndex].isDown else { return retry() }
         world.nodes[node].callService {
             await $0.workers.reportOutcomes([(lease, outcome)]).first
         } _: { [self] verdict in
             guard case .settled? = verdict else { return retry() }
             finished += 1
-            if workers[index].incarnation == incarnation { workers[index].held[lease] = nil }
+            if workers[workerIndex].incarnation == incarnation { workers[workerIndex].held[lease] = nil }
         }
     }
 }

@@ -4,9 +4,10 @@ import Glibc
 ///
 /// The runtime calls a hook, if one is installed, for every job that it is about to enqueue on the global pool. The
 /// hook forwards jobs from threads that are not running a simulation. The hook's name and type come from
-/// `swift/Runtime/Concurrency.h`. Some calls bypass the hook, such as `Task.sleep` in Swift 6.3.
-/// `Timeline.assertThread` detects such a job when it returns from another thread, if the world still exists, and a
-/// test searches the sources for such calls.
+/// `swift/Runtime/Concurrency.h`.
+///
+/// Some calls bypass the hook, such as `Task.sleep` in Swift 6.3. `Timeline.assertOnSimulationThread` detects such a
+/// job when it returns from another thread, if the world still exists. A test also searches the sources for such calls.
 enum GlobalPoolGuard {
     private typealias Original = @convention(thin) (UnownedJob) -> Void
     private typealias Hook = @convention(thin) (UnownedJob, Original) -> Void
@@ -16,7 +17,8 @@ enum GlobalPoolGuard {
         return key
     }()
 
-    /// Whether the runtime has the hook. The first access installs the hook.
+    /// Whether the hook on the global thread pool is installed. The first access installs the hook, and yields false if
+    /// the Swift runtime does not support it.
     static let isInstalled: Bool = {
         _ = key
         guard let hook = dlsym(dlopen(nil, RTLD_LAZY), "swift_task_enqueueGlobal_hook") else { return false }

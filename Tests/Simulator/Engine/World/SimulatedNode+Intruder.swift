@@ -4,7 +4,8 @@ import ApusPrimitives
 import ApusWire
 
 extension SimulatedNode {
-    /// Sends a leave command to another node from a non-member on this machine that knows only the cluster's name.
+    /// Simulates an unauthorized client on this machine that sends a leave command to another node. The client is not a
+    /// member, and knows only the cluster's name.
     package func sendUnauthorizedLeave(to other: SimulatedNode) {
         guard let process, let name = NodeName("intruder") else { return }
         let settings = PeerLinks.Settings(
@@ -17,7 +18,7 @@ extension SimulatedNode {
         order.writeNodeAdminRequest(.leave)
         let frame = Frame(MessageTag.order.rawValue, order.bytes)
         Task.detached(executorPreference: process.poolExecutor) { [target = other.peer] in
-            // Dropped: the process exited before the links started.
+            // Dropped: a start error means that the process has exited, so there is nothing to send.
             guard (try? await links.start(delegate: NoOpPeerDelegate())) != nil else { return }
             process.execute {
                 links.request(frame, at: target, within: .seconds(1)) { _ in links.closeAllLinks() }
@@ -52,8 +53,8 @@ private final class OutboundOnlyNetwork: StreamNetwork {
 private final class NoOpPeerDelegate: PeerDelegate {
     func received(request: Frame, from peer: NodeID, reply: @escaping PeerReply) {}
     func received(message: Frame, from peer: NodeID) {}
-    func linkUp(_ peer: NodeID, version: UInt16) {}
-    func linkDown(_ peer: NodeID, _ reason: LinkEnd) {}
+    func linkDidOpen(to peer: NodeID, protocolVersion: UInt16) {}
+    func linkDidClose(to peer: NodeID, reason: LinkEnd) {}
     func peerProcessExited(_ peer: NodeID) {}
     func handlePeerEvent(_ event: PeerEvent) {}
 }

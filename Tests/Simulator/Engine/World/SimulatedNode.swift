@@ -55,7 +55,7 @@ package final class SimulatedNode: @unchecked Sendable {
         let nestedHandler: NestedWorkflowHandler
         let volume: VirtualVolume
         let results: VirtualVolume
-        /// Nil if the node does not use Redis.
+        /// The node's connection to the simulated Redis server. Nil if the node does not use Redis.
         let registry: VirtualRegistry?
     }
 
@@ -72,7 +72,9 @@ package final class SimulatedNode: @unchecked Sendable {
         }
 
         /// Removes a call, and returns whether it was still pending.
-        mutating func remove(_ number: UInt64) -> Bool { failureHandlers.removeValue(forKey: number) != nil }
+        mutating func removeIfPending(callNumber number: UInt64) -> Bool {
+            failureHandlers.removeValue(forKey: number) != nil
+        }
 
         /// Removes all calls, and returns their failure handlers in call order.
         mutating func takeFailureHandlers() -> [() -> Void] {
@@ -97,7 +99,7 @@ package final class SimulatedNode: @unchecked Sendable {
     package private(set) var state = State.down(.neverStarted)
     /// The number of times that the node's process was started.
     package private(set) var startCount = 0
-    /// Nil while the node is down.
+    /// The components of the running process. Nil while the node is down.
     private var running: RunningNode?
     private var pendingCalls = PendingCalls()
     private var random: SeededGenerator
@@ -156,7 +158,7 @@ package final class SimulatedNode: @unchecked Sendable {
             world.network.powerOn(index)
         }
         startCount += 1
-        world.timeline.trace.recordEvent(.start, node: index, at: world.now, UInt64(startCount))
+        world.timeline.trace.recordEvent(.start, node: index, at: world.now, detail: UInt64(startCount))
         let process = VirtualProcess(
             timeline: world.timeline, clock: clock, index: index, stepCost: world.settings.stepCost, seed: random.next()
         )
@@ -171,15 +173,17 @@ package final class SimulatedNode: @unchecked Sendable {
             }
         }
         switch recovered {
-        // Simulated nodes never write unreadable formats, so a closed ledger counts as a failed start.
-        case .success((let stored, _)) where !stored.closed.isEmpty: failStart("\(stored.closed)", process)
+        // Treat a ledger that was closed because of an unreadable format as a failed start, because simulated nodes
+        // never write such formats.
+        case .success((let stored, _)) where !stored.closed.isEmpty:
+            abortStartup(reason: "\(stored.closed)", process: process)
         case .success((let stored, let authenticator)):
             assembleNode(configuration, process, volume, stored, authenticator, logger)
-        case .failure(let error): failStart("\(error)", process)
+        case .failure(let error): abortStartup(reason: "\(error)", process: process)
         }
     }
 
-    private func failStart(_ reason: String, _ process: VirtualProcess) {
+    private func abortStartup(reason: String, process: VirtualProcess) {
         world.timeline.trace.logText("fails to start: \(reason)", node: index, at: world.now)
         state = .down(.refused(reason))
         process.markDying()
@@ -216,9 +220,10 @@ package final class SimulatedNode: @unchecked Sendable {
     ) {
         let network = world.network
         let index = index
-        network.handleProcessStart(process, on: index)
+        network.attachProcess(process, toNode: index)
         var linkSettings = PeerLinks.Settings(
-            address: peer, clusterName: configuration.cluster, node: NodeCore.identity(configuration, stored),
+            address: peer, clusterName: configuration.cluster,
+            node: NodeCore.nodeID(for: configuration, storedState: stored),
             cluster: stored.record.view?.cluster, seed: random.next())
         linkSettings.tuning = world.settings.links
         let links = PeerLinks(
@@ -258,16 +263,16 @@ package final class SimulatedNode: @unchecked Sendable {
             core: core, process: process, api: api, links: links, nestedHandler: nested, volume: volume,
             results: results, registry: registry)
         state = .starting
-        Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, process) }
+        Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, in: process) }
     }
 
     /// Starts the node and runs it until it leaves, or exits immediately on a fatal error. Mirrors the CLI's
     /// `NodeLifecycle`.
-    private func runUntilExit(_ core: NodeCore, _ process: VirtualProcess) async {
+    private func runUntilExit(_ core: NodeCore, in process: VirtualProcess) async {
         do {
             try await core.start()
         } catch {
-            return scheduleExit("cannot start: \(error)", process)
+            return scheduleExit(reason: "cannot start: \(error)", of: process)
         }
         guard process.isAlive else { return }
         if state == .starting { state = .up }
@@ -279,13 +284,14 @@ package final class SimulatedNode: @unchecked Sendable {
             await core.leave(within: leaveTimeout)
             guard process.isAlive else { return }
         }
-        if let breakdown = core.fatalFailure { return scheduleExit(breakdown, process) }
+        if let breakdown = core.fatalFailure { return scheduleExit(reason: breakdown, of: process) }
         await core.stop()
-        scheduleExit(reason == NodeCore.leaveRequestedByClient ? reason : Self.requestedLeaveReason, process)
+        scheduleExit(
+            reason: reason == NodeCore.leaveRequestedByClient ? reason : Self.requestedLeaveReason, of: process)
     }
 
     /// Schedules the process's exit as a separate event, because a process cannot be terminated from its own code.
-    private func scheduleExit(_ reason: String, _ process: VirtualProcess) {
+    private func scheduleExit(reason: String, of process: VirtualProcess) {
         guard process.isAlive else { return }
         world.timeline.schedule(after: .zero) { [self] in
             guard self.process === process else { return }
@@ -300,15 +306,16 @@ package final class SimulatedNode: @unchecked Sendable {
     /// already down.
     package func crash(_ kind: CrashKind) {
         assertOutsideProcess()
-        world.timeline.trace.recordEvent(.crash, node: index, at: world.now, kind == .kill ? 0 : 1)
+        world.timeline.trace.recordEvent(.crash, node: index, at: world.now, detail: kind == .kill ? 0 : 1)
         let wasUp = core != nil
         if wasUp { terminateProcess(.crashed(kind), keepsPower: kind == .kill) }
         guard kind == .powerLoss else { return }
         disk.losePower()
-        // Tear the end off each history file. The length is derived from the time, so that no random draw changes.
+        // Truncate each history file to simulate a torn write. The length is derived from the time, so that no random
+        // number is consumed.
         let torn = Int(world.now.nanoseconds.magnitude % 400)
         historyDirectory.modifyFiles { files in files = files.mapValues { Array($0.dropLast(torn)) } }
-        if !wasUp, isPowered { world.network.handleProcessExit(on: index, isPowered: false) }
+        if !wasUp, isPowered { world.network.removeSocketsOfExitedProcess(onNode: index, isPowered: false) }
         isPowered = false
     }
 
@@ -332,7 +339,7 @@ package final class SimulatedNode: @unchecked Sendable {
         assertOutsideProcess()
         leaveTimeout = limit
         guard let process, let core else { return }
-        process.enqueueOnSimulationThread { core.cancelStopWait() }
+        process.enqueueOnSimulationThread { core.cancelWaitForStopReason() }
     }
 
     /// Replaces the contents of the node's key file. A paused process reads the file when it resumes.
@@ -340,7 +347,7 @@ package final class SimulatedNode: @unchecked Sendable {
         assertOutsideProcess()
         self.keys = keys
         guard let process, let core else { return }
-        process.enqueueOnSimulationThread { core.setKeys(.success(keys)) }
+        process.enqueueOnSimulationThread { core.applyReloadedClusterKeys(.success(keys)) }
     }
 
     /// Wipes the disk, after killing the process if it is running.
@@ -365,13 +372,13 @@ package final class SimulatedNode: @unchecked Sendable {
         state = .down(downReason)
         world.observations.recordProcessExit(node: index)
         process.markDying()
-        world.network.handleProcessExit(on: index, isPowered: keepsPower)
+        world.network.removeSocketsOfExitedProcess(onNode: index, isPowered: keepsPower)
         world.timeline.runInProcess(process, isOnLoop: true) { running.links.closeAllLinks() }
-        running.volume.handleProcessExit(&random)
-        running.results.handleProcessExit(&random)
-        running.registry?.detach()
+        running.volume.interruptPendingOperations(using: &random)
+        running.results.interruptPendingOperations(using: &random)
+        running.registry?.stopAfterProcessExit()
         // Unwind the dying process without visible effects, by failing everything that its tasks wait for.
-        core.cancelStopWait()
+        core.cancelWaitForStopReason()
         Task.detached(executorPreference: process.poolExecutor) { await core.stop() }
         process.drainJobs()
         core.releaseComponents()
@@ -398,7 +405,9 @@ package final class SimulatedNode: @unchecked Sendable {
         let service = core.service
         Task.detached(executorPreference: process.poolExecutor) { [self] in
             let value = await body(service)
-            guard self.process === process, process.isAlive, pendingCalls.remove(number) else { return }
+            guard self.process === process, process.isAlive, pendingCalls.removeIfPending(callNumber: number) else {
+                return
+            }
             world.schedule(after: .microseconds(50)) { completion(value) }
         }
     }

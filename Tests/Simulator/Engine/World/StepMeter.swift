@@ -11,25 +11,27 @@ enum StepMeter {
 
     private static let isInstalled: Bool = {
         _ = key
-        IterationCounter.listener = { count in StepMeter.setStepCount(StepMeter.count + count) }
+        IterationCounter.listener = { count in StepMeter.setVisitedTaskCount(StepMeter.count + count) }
         return true
     }()
 
     static func install() { _ = isInstalled }
 
     private static var count: Int { Int(bitPattern: pthread_getspecific(key)) }
-    private static func setStepCount(_ count: Int) { pthread_setspecific(key, UnsafeRawPointer(bitPattern: count)) }
+    private static func setVisitedTaskCount(_ count: Int) {
+        pthread_setspecific(key, UnsafeRawPointer(bitPattern: count))
+    }
 
-    /// Runs `body` without counting its visits, so that a checker's work is not charged to a node.
+    /// Runs `body` without counting the tasks that it visits, so that a checker's work is not charged to a node.
     static func withoutCounting<Value>(_ body: () -> Value) -> Value {
         let before = count
-        defer { setStepCount(before) }
+        defer { setVisitedTaskCount(before) }
         return body()
     }
 
-    /// Returns the count since the previous call, and resets the count.
-    static func takeStepCount() -> Int {
-        defer { setStepCount(0) }
+    /// Returns the number of tasks that this thread has visited since the previous call, and resets the count.
+    static func takeVisitedTaskCount() -> Int {
+        defer { setVisitedTaskCount(0) }
         return count
     }
 }

@@ -8,7 +8,8 @@ import Glibc
 /// An event belongs either to a process or to the world. The events of a paused process are parked until the process
 /// resumes, and the events of a dead process are dropped.
 ///
-/// `@unchecked`: used only on the thread that created it, which `assertThread` checks wherever a job is enqueued.
+/// `@unchecked`: used only on the thread that created it, which `assertOnSimulationThread` checks wherever a job is
+/// enqueued.
 package final class Timeline: @unchecked Sendable {
     package private(set) var now = Instant.zero
     package var trace: Trace
@@ -21,7 +22,7 @@ package final class Timeline: @unchecked Sendable {
     private let thread = pthread_self()
     private var heap = TimerHeap()
     private var isRunning = false
-    /// The process whose code is running, if any. `isOnLoop` is whether that code runs on the event loop.
+    /// The process whose code is running. Nil while the simulator's own code runs.
     private(set) var current: VirtualProcess?
     private(set) var isOnLoop = false
     /// Exited processes, retained because jobs may still refer to their executors. Each uses a few hundred bytes.
@@ -35,7 +36,7 @@ package final class Timeline: @unchecked Sendable {
         StepMeter.install()
     }
 
-    func assertThread() {
+    func assertOnSimulationThread() {
         precondition(
             pthread_equal(pthread_self(), thread) != 0,
             "A simulated node's job was enqueued from another thread: a task has escaped to the global pool.")
@@ -62,15 +63,15 @@ package final class Timeline: @unchecked Sendable {
     /// Enqueues a timer again after its `due` time was changed.
     func reschedule(_ timer: VirtualTimer) { heap.push(timer, due: timer.due) }
 
-    func handleTimerCancelled() { heap.handleTimerCancelled() }
+    func countCancelledTimer() { heap.countCancelledTimer() }
 
     // MARK: Running
 
     /// Dispatches events until `condition` holds or no event is due by `limit`.
     /// - Returns: Whether the condition held. If not, the clock has advanced to `limit`.
     @discardableResult
-    func run(until limit: Instant, _ condition: () -> Bool) -> Bool {
-        assertThread()
+    func run(until limit: Instant, stoppingWhen condition: () -> Bool) -> Bool {
+        assertOnSimulationThread()
         precondition(!isRunning, "`World.run` must not be called from inside an event.")
         isRunning = true
         GlobalPoolGuard.enterSimulation()
@@ -104,7 +105,7 @@ package final class Timeline: @unchecked Sendable {
 
     private func recordEvent(_ timer: VirtualTimer, node: Int) {
         eventCount += 1
-        trace.recordEvent(timer.kind, node: node, at: now, timer.detail)
+        trace.recordEvent(timer.kind, node: node, at: now, detail: timer.detail)
     }
 
     /// Runs `body` synchronously as code of `process`.
@@ -119,7 +120,9 @@ package final class Timeline: @unchecked Sendable {
     /// The greatest number of ledger tasks that any event loop visited in one step, and the index of that node.
     private(set) var longestStep = (tasks: 0, node: 0)
 
-    func recordStepLength(_ count: Int, of node: Int) { if count > longestStep.tasks { longestStep = (count, node) } }
+    func recordStepLength(taskCount count: Int, onNode node: Int) {
+        if count > longestStep.tasks { longestStep = (count, node) }
+    }
 
     func shouldYield() -> Bool { random.next() < yieldThreshold }
 

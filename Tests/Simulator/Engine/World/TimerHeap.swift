@@ -11,8 +11,8 @@ package final class VirtualTimer: ScheduledAction, @unchecked Sendable {
     let node: Int
     let detail: UInt64
     var due: Instant
-    /// The process's `suspendedFor` when the timer was scheduled. Any later sleep of the machine delays the timer by
-    /// the difference.
+    /// The total time that the process's machine had slept when the timer was scheduled. If the machine sleeps again,
+    /// the timer is delayed by the additional sleep time.
     var suspendedFor = Duration.zero
     private var action: (() -> Void)?
     private unowned let timeline: Timeline
@@ -36,7 +36,7 @@ package final class VirtualTimer: ScheduledAction, @unchecked Sendable {
     package func cancel() {
         guard action != nil else { return }
         action = nil
-        timeline.handleTimerCancelled()
+        timeline.countCancelledTimer()
     }
 
     func takeAction() -> (() -> Void)? {
@@ -64,10 +64,10 @@ struct TimerHeap {
     mutating func push(_ timer: VirtualTimer, due: Instant) {
         order += 1
         entries.append(Entry(due: due.nanoseconds, order: order, timer: .passRetained(timer)))
-        siftUp(entries.count - 1)
+        siftUp(from: entries.count - 1)
     }
 
-    mutating func handleTimerCancelled() {
+    mutating func countCancelledTimer() {
         cancelledCount += 1
         if cancelledCount > 256, cancelledCount > entries.count / 2 { _ = removeAll { _ in false } }
     }
@@ -78,7 +78,7 @@ struct TimerHeap {
             let last = entries.removeLast()
             if !entries.isEmpty {
                 entries[0] = last
-                siftDown(0)
+                siftDown(from: 0)
             }
             let timer = first.timer.takeRetainedValue()
             if timer.isPending { return timer }
@@ -89,7 +89,7 @@ struct TimerHeap {
 
     /// Removes all cancelled timers and the timers that match `condition`.
     /// - Returns: The removed timers, so that their captures are released only after the heap is consistent again.
-    mutating func removeAll(_ condition: (VirtualTimer) -> Bool) -> [VirtualTimer] {
+    mutating func removeAll(where condition: (VirtualTimer) -> Bool) -> [VirtualTimer] {
         var kept: [Entry] = []
         var dropped: [VirtualTimer] = []
         kept.reserveCapacity(entries.count)
@@ -99,14 +99,14 @@ struct TimerHeap {
         }
         entries = kept
         cancelledCount = 0
-        for index in stride(from: entries.count / 2 - 1, through: 0, by: -1) { siftDown(index) }
+        for index in stride(from: entries.count / 2 - 1, through: 0, by: -1) { siftDown(from: index) }
         return dropped
     }
 
-    private mutating func siftUp(_ start: Int) {
+    private mutating func siftUp(from startIndex: Int) {
         entries.withUnsafeMutableBufferPointer { entries in
-            let moving = entries[start]
-            var hole = start
+            let moving = entries[startIndex]
+            var hole = startIndex
             while hole > 0 {
                 let parent = (hole - 1) / 2
                 guard moving < entries[parent] else { break }
@@ -117,10 +117,10 @@ struct TimerHeap {
         }
     }
 
-    private mutating func siftDown(_ start: Int) {
+    private mutating func siftDown(from startIndex: Int) {
         entries.withUnsafeMutableBufferPointer { entries in
-            let moving = entries[start]
-            var hole = start
+            let moving = entries[startIndex]
+            var hole = startIndex
             while true {
                 var child = 2 * hole + 1
                 guard child < entries.count else { break }

@@ -31,21 +31,21 @@ package struct Trace: Sendable {
     }
 
     @inline(__always)
-    mutating func recordEvent(_ kind: Kind, node: Int, at now: Instant, _ detail: UInt64 = 0) {
+    mutating func recordEvent(_ kind: Kind, node: Int, at now: Instant, detail: UInt64 = 0) {
         mixIntoHash(UInt64(bitPattern: now.nanoseconds))
         mixIntoHash(UInt64(kind.rawValue) << 56 | UInt64(truncatingIfNeeded: node & 0xFF_FFFF) << 32 ^ detail)
-        if case .text = output { writeTextLine("\(kind)", node: node, at: now, String(detail, radix: 16)) }
+        if case .text = output { writeTextLine("\(kind)", node: node, at: now, detail: String(detail, radix: 16)) }
     }
 
     /// Writes a line to the text trace, without changing the hash.
-    func logText(_ what: @autoclosure () -> String, node: Int, at now: Instant) {
-        if case .text = output { writeTextLine(what(), node: node, at: now, "") }
+    func logText(_ message: @autoclosure () -> String, node: Int, at now: Instant) {
+        if case .text = output { writeTextLine(message(), node: node, at: now, detail: "") }
     }
 
-    private func writeTextLine(_ what: String, node: Int, at now: Instant, _ detail: String) {
+    private func writeTextLine(_ message: String, node: Int, at now: Instant, detail: String) {
         let seconds = now.nanoseconds / 1_000_000_000
         let fraction = String(1_000_000_000 + now.nanoseconds % 1_000_000_000).dropFirst()
-        let line = "\(seconds).\(fraction) \(node < 0 ? "-" : String(node)) \(what) \(detail)\n"
+        let line = "\(seconds).\(fraction) \(node < 0 ? "-" : String(node)) \(message) \(detail)\n"
         // Ignore write errors, which lose a line but do not affect the hash.
         _ = line.utf8.withContiguousStorageIfAvailable { Glibc.write(STDERR_FILENO, $0.baseAddress, $0.count) }
     }

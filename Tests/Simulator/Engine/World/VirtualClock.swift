@@ -8,7 +8,8 @@ package final class VirtualClock: @unchecked Sendable {
     /// The correct wall-clock time at the start of a simulation: 1 January 2026, in microseconds since 1970.
     static let epoch: Int64 = 1_767_225_600_000_000
 
-    /// The maximum initial error of a wall clock. The error is zero if clocks do not drift.
+    /// The maximum initial error of a wall clock, in microseconds. In a simulation without clock drift, wall clocks
+    /// start without an error.
     private static let maxOffsetMicroseconds: Int64 = 5_000_000
 
     private let timeline: Timeline
@@ -37,7 +38,7 @@ package final class VirtualClock: @unchecked Sendable {
     /// The reading of CLOCK_MONOTONIC.
     package var now: Instant {
         let elapsed = (asleepSince ?? timeline.now).nanoseconds - base
-        return Instant(nanoseconds: local + elapsed + driftOffset(elapsed))
+        return Instant(nanoseconds: local + elapsed + accumulatedDrift(overNanoseconds: elapsed))
     }
 
     /// The reading of CLOCK_BOOTTIME, which keeps advancing while the machine sleeps.
@@ -46,11 +47,11 @@ package final class VirtualClock: @unchecked Sendable {
     /// The reading of CLOCK_REALTIME.
     package var microsecondsSince1970: UInt64 {
         let elapsed = timeline.now.nanoseconds
-        return UInt64(max(0, Self.epoch + (elapsed + driftOffset(elapsed)) / 1000 + wallOffset))
+        return UInt64(max(0, Self.epoch + (elapsed + accumulatedDrift(overNanoseconds: elapsed)) / 1000 + wallOffset))
     }
 
     /// Returns the timestamp that a correct wall clock shows at a true time.
-    static func trueTimestamp(_ instant: Instant) -> Timestamp {
+    static func trueTimestamp(at instant: Instant) -> Timestamp {
         Timestamp(milliseconds: (epoch + instant.nanoseconds / 1000) / 1000)
     }
 
@@ -59,14 +60,16 @@ package final class VirtualClock: @unchecked Sendable {
         .microseconds(abs(Int64(microsecondsSince1970) - Self.epoch - timeline.now.nanoseconds / 1000))
     }
 
-    private func driftOffset(_ nanoseconds: Int64) -> Int64 { Self.driftOffset(nanoseconds, by: drift) }
+    private func accumulatedDrift(overNanoseconds nanoseconds: Int64) -> Int64 {
+        Self.accumulatedDrift(overNanoseconds: nanoseconds, partsPerMillion: drift)
+    }
 
-    private static func driftOffset(_ nanoseconds: Int64, by drift: Int64) -> Int64 {
+    private static func accumulatedDrift(overNanoseconds nanoseconds: Int64, partsPerMillion drift: Int64) -> Int64 {
         (1_000_000 as Int64).dividingFullWidth(nanoseconds.multipliedFullWidth(by: drift)).quotient
     }
 
     /// Returns the true time that passes while this clock advances by `duration`.
-    func trueDuration(_ duration: Duration) -> Duration {
+    func trueDuration(ofLocalDuration duration: Duration) -> Duration {
         let nanoseconds = duration.nanoseconds
         let product = nanoseconds.multipliedFullWidth(by: 1_000_000)
         return .nanoseconds((1_000_000 + drift).dividingFullWidth(product).quotient)
@@ -77,11 +80,13 @@ package final class VirtualClock: @unchecked Sendable {
 
     /// Changes the clock's rate without making the clock jump.
     /// - Parameter drift: The drift in parts per million. For example, -10,000 is 1% slow.
-    package func setDrift(_ drift: Int64) {
+    package func setDrift(partsPerMillion drift: Int64) {
         let now = now
         base = timeline.now.nanoseconds
         local = now.nanoseconds
-        wallOffset += (driftOffset(base) - Self.driftOffset(base, by: drift)) / 1000
+        wallOffset +=
+            (accumulatedDrift(overNanoseconds: base)
+                - Self.accumulatedDrift(overNanoseconds: base, partsPerMillion: drift)) / 1000
         self.drift = drift
     }
 

@@ -61,7 +61,8 @@ package final class VirtualDisk: @unchecked Sendable {
     package var settings: DiskSettings
     package private(set) var counters = DiskCounters()
     private var random: SeededGenerator
-    /// The files by file number. Numbers are never reused. Iterated only in sorted order.
+    /// The files by file number. Numbers are never reused. Iterated only in sorted order, so that runs are
+    /// deterministic.
     private var contents: [Int: File] = [:]
     private var names: [String: Int] = [:]
     private var durableNames: [String: Int] = [:]
@@ -78,8 +79,8 @@ package final class VirtualDisk: @unchecked Sendable {
 
     /// Makes one operation fail with EIO after the next `count` operations have succeeded. Later operations succeed
     /// again.
-    package func failOperation(after count: Int) { failure = (count, EIO) }
-    /// Cancels a failure that `failOperation` scheduled and that has not occurred yet.
+    package func scheduleFailure(afterOperationCount count: Int) { failure = (count, EIO) }
+    /// Cancels a failure that `scheduleFailure` has scheduled and that has not occurred yet.
     package func cancelPendingFailure() { failure = nil }
 
     package enum Part: Sendable, CaseIterable {
@@ -98,7 +99,7 @@ package final class VirtualDisk: @unchecked Sendable {
     /// Flips one random bit in the named file, or in any file if `name` is nil.
     /// - Returns: The location of the bit, or nil if the chosen part has no bytes.
     @discardableResult
-    package func flipBit(in part: Part, of name: String? = nil) -> Flip? {
+    package func flipBit(in part: Part, ofFileNamed name: String? = nil) -> Flip? {
         var ranges: [(name: String, range: Range<Int>)] = []
         var total = 0
         for key in names.keys.sorted() where name == nil || name == key {
@@ -153,7 +154,7 @@ package final class VirtualDisk: @unchecked Sendable {
     /// Simulates a power loss, which discards some or all unsynced changes.
     func losePower() {
         loseUnsyncedDirectoryEntries()
-        for number in contents.keys.sorted() { loseUnsyncedWrites(of: number) }
+        for number in contents.keys.sorted() { loseUnsyncedWrites(ofFileNumber: number) }
     }
 
     private func loseUnsyncedDirectoryEntries() {
@@ -179,7 +180,7 @@ package final class VirtualDisk: @unchecked Sendable {
         removeUnlinkedFiles()
     }
 
-    private func loseUnsyncedWrites(of number: Int) {
+    private func loseUnsyncedWrites(ofFileNumber number: Int) {
         guard var file = contents[number], !file.changes.isEmpty else { return }
         let kept = Int(random.next() % UInt64(file.changes.count + 1))
         counters.lostWrites += file.changes.count - kept
@@ -218,7 +219,7 @@ package final class VirtualDisk: @unchecked Sendable {
         return part
     }
 
-    /// Deletes the files that have no name, and cannot regain a name through a power loss.
+    /// Deletes the files that no directory entry refers to, unless a power loss could restore such an entry.
     private func removeUnlinkedFiles() {
         var named = Set(names.values).union(durableNames.values)
         for case .create(_, let number) in nameChanges { named.insert(number) }
@@ -241,35 +242,36 @@ package final class VirtualDisk: @unchecked Sendable {
         counters.operations += 1
         if let (countdown, code) = failure {
             failure = countdown > 0 ? (countdown - 1, code) : nil
-            if countdown <= 0 { try fail(operation, code) }
+            if countdown <= 0 { try fail(operation, errorCode: code) }
         }
         switch operation {
         case .create(let name, let reserving):
             guard names[name] == nil else { throw SystemError(operation: "create \(name)", code: EEXIST) }
-            guard usedBytes + reserving <= settings.capacity else { throw diskFullError("create \(name)") }
+            guard usedBytes + reserving <= settings.capacity else { throw diskFullError(operation: "create \(name)") }
             lastFile += 1
             contents[lastFile] = File(reserved: reserving)
             names[name] = lastFile
             nameChanges.append(.create(name, lastFile))
         case .append(let name, let bytes):
-            let number = try fileNumber(of: name, "write")
+            let number = try fileNumber(ofFileNamed: name, forOperation: "write")
             let length = contents[number]?.bytes.count ?? 0
             // The temporary file of an atomic replacement has space reserved for its next contents.
             let kept = name.hasSuffix(DurableFile.temporarySuffix) ? DurableFile.reservedBytes : 0
             let reservedSpace = max(max(contents[number]?.reserved ?? 0, kept) - length, 0)
             let left = max(settings.capacity - usedBytes, 0)
             let allowed = left >= bytes.count ? left : reservedSpace + left
-            append(bytes.prefix(allowed), to: number)
-            if allowed < bytes.count { throw diskFullError("write \(name)") }
+            append(bytes.prefix(allowed), toFileNumber: number)
+            if allowed < bytes.count { throw diskFullError(operation: "write \(name)") }
         case .pad(let name, _):
-            let number = try fileNumber(of: name, "pad")
+            let number = try fileNumber(ofFileNamed: name, forOperation: "pad")
             contents[number]?.isPadded = true
         case .truncate(let name, let length):
-            let number = try fileNumber(of: name, "truncate")
+            let number = try fileNumber(ofFileNamed: name, forOperation: "truncate")
             if contents[number]?.isPadded == true {
-                // A torn write that lacked only zeros was read as complete, so keep those zeros.
+                // Materialize the zero padding up to the new length. A torn write that lacked only trailing zeros was
+                // read as complete, so those zeros must stay.
                 let missing = length - (contents[number]?.bytes.count ?? 0)
-                append(Self.padding.prefix(max(missing, 0)), to: number)
+                append(Self.padding.prefix(max(missing, 0)), toFileNumber: number)
                 // The padding is truncated like other data, so a power loss may restore it.
                 contents[number]?.isPadded = false
                 contents[number]?.changes.append(.truncate(tail: Self.padding))
@@ -281,19 +283,19 @@ package final class VirtualDisk: @unchecked Sendable {
             // Truncation releases the reserved space.
             contents[number]?.reserved = length
         case .rewrite(let name, let offset):
-            let number = try fileNumber(of: name, "write")
+            let number = try fileNumber(ofFileNamed: name, forOperation: "write")
             if let file = contents[number], offset <= file.durableBytes { contents[number]?.isPoisoned = false }
         case .sync(let name):
             counters.syncs += 1
-            let number = try fileNumber(of: name, "sync")
+            let number = try fileNumber(ofFileNamed: name, forOperation: "sync")
             if contents[number]?.isPoisoned == false { contents[number]?.changes = [] }
         case .rename(let old, let new):
-            let number = try fileNumber(of: old, "rename")
+            let number = try fileNumber(ofFileNamed: old, forOperation: "rename")
             names[old] = nil
             names[new] = number
             nameChanges.append(.rename(old, new))
         case .remove(let name):
-            _ = try fileNumber(of: name, "remove")
+            _ = try fileNumber(ofFileNamed: name, forOperation: "remove")
             names[name] = nil
             nameChanges.append(.remove(name))
         case .syncDirectory:
@@ -304,31 +306,31 @@ package final class VirtualDisk: @unchecked Sendable {
         }
     }
 
-    private func append(_ bytes: ArraySlice<UInt8>, to number: Int) {
+    private func append(_ bytes: ArraySlice<UInt8>, toFileNumber number: Int) {
         guard !bytes.isEmpty else { return }
         counters.bytes += bytes.count
         contents[number]?.bytes += bytes
         contents[number]?.changes.append(.append(count: bytes.count))
     }
 
-    private func fileNumber(of name: String, _ operationName: String) throws(SystemError) -> Int {
+    private func fileNumber(ofFileNamed name: String, forOperation operationName: String) throws(SystemError) -> Int {
         guard let number = names[name] else { throw SystemError(operation: "\(operationName) \(name)", code: ENOENT) }
         return number
     }
 
-    private func diskFullError(_ what: String) -> SystemError {
+    private func diskFullError(operation operationDescription: String) -> SystemError {
         counters.diskFullErrors += 1
-        return SystemError(operation: what, code: ENOSPC)
+        return SystemError(operation: operationDescription, code: ENOSPC)
     }
 
     /// Fails an operation with `code`. A failed write may still write a prefix, and a failed sync may leave pages that
     /// no later sync writes.
-    private func fail(_ operation: FileOperation, _ code: Int32) throws(SystemError) {
+    private func fail(_ operation: FileOperation, errorCode code: Int32) throws(SystemError) {
         counters.errors += 1
         switch operation {
         case .append(let name, let bytes):
             if let number = names[name] {
-                append(bytes.prefix(Int(random.next() % UInt64(bytes.count + 1))), to: number)
+                append(bytes.prefix(Int(random.next() % UInt64(bytes.count + 1))), toFileNumber: number)
             }
         case .sync(let name):
             if settings.failedSyncsPoison, let number = names[name] { contents[number]?.isPoisoned = true }
@@ -345,24 +347,24 @@ package final class VirtualDisk: @unchecked Sendable {
             guard let number = names[name] else { return }
             let reservedSpace = max((contents[number]?.reserved ?? 0) - (contents[number]?.bytes.count ?? 0), 0)
             let allowed = min(reservedSpace + max(settings.capacity - usedBytes, 0), bytes.count)
-            append(bytes.prefix(Int(random.next() % UInt64(allowed + 1))), to: number)
+            append(bytes.prefix(Int(random.next() % UInt64(allowed + 1))), toFileNumber: number)
         case .create, .truncate, .pad, .rewrite, .sync, .rename, .remove, .syncDirectory:
-            if random.next() & 1 == 0 { try? apply(operation) }  // Dropped: the caller is dead.
+            if random.next() & 1 == 0 { try? apply(operation) }  // Dropped: no process is left to receive the I/O error.
         }
     }
 
     /// Returns the operations that replace a small file atomically through a temporary file, as `DurableFile` does. If
     /// the operations fail, the caller must call `removeTemporaryFile`.
-    func replacementOperations(of name: String, with bytes: [UInt8]) -> [FileOperation] {
+    func operationsToReplaceFile(named name: String, with bytes: [UInt8]) -> [FileOperation] {
         let temporary = name + DurableFile.temporarySuffix
         var operations: [FileOperation] = []
         operations.append(names[temporary] == nil ? .create(temporary, reserving: 0) : .truncate(temporary, to: 0))
         return operations + [.append(temporary, bytes), .sync(temporary), .rename(temporary, to: name), .syncDirectory]
     }
 
-    func removeTemporaryFile(for name: String) {
+    func removeTemporaryFile(forFileNamed name: String) {
         let temporary = name + DurableFile.temporarySuffix
-        // Dropped: the cleanup is best effort.
+        // Dropped: a failed removal is safe, because the next replacement truncates the leftover file.
         if names[temporary] != nil { try? apply(.remove(temporary)) }
     }
 
@@ -373,12 +375,14 @@ package final class VirtualDisk: @unchecked Sendable {
         names.sorted { $0.key < $1.key }.map { ($0.key, contents[$0.value]?.bytes.count ?? 0) }
     }
 
-    package func contents(_ name: String) -> [UInt8]? {
+    package func contents(ofFileNamed name: String) -> [UInt8]? {
         names[name].flatMap { contents[$0] }.map { $0.isPadded ? $0.bytes + Self.padding : $0.bytes }
     }
 
     /// Returns the length of the file's prefix that survives any power loss, or 0 if the file does not exist.
-    package func durableBytes(of name: String) -> Int { names[name].flatMap { contents[$0]?.durableBytes } ?? 0 }
+    package func durableByteCount(ofFileNamed name: String) -> Int {
+        names[name].flatMap { contents[$0]?.durableBytes } ?? 0
+    }
 
     /// The space in use, including reserved space.
     package var usedBytes: Int { contents.values.reduce(0) { $0 + max($1.bytes.count, $1.reserved) } }
@@ -423,7 +427,8 @@ package struct DiskCounters: Hashable, Sendable {
     package internal(set) var errors = 0
     package internal(set) var flips = 0
     package internal(set) var wipes = 0
-    /// The number of writes that power losses discarded. The following counters also describe power losses.
+    /// The number of unsynced writes that power losses discarded. `tornWrites`, `unsyncedNames` and `lostNames` count
+    /// the other effects of power losses.
     package internal(set) var lostWrites = 0
     package internal(set) var tornWrites = 0
     package internal(set) var unsyncedNames = 0

@@ -1,16 +1,19 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// The FIFO run queue of a `VirtualProcess`, together with the jobs that wait for the end of the turn.
+/// The FIFO run queue of a `VirtualProcess`, together with the jobs that are deferred to the end of the current event
+/// loop turn.
 struct VirtualJobQueue {
     enum Job {
         case task(UnownedJob, VirtualProcess.ExecutorKind)
         case action(() -> Void)
-        /// Runs the end-of-turn jobs that the phase has by then.
+        /// A marker that runs all jobs deferred to this end-of-turn phase, including jobs added after the marker was
+        /// enqueued.
         case turnEnd(TurnPhase)
     }
 
-    /// The jobs before `head` have been taken, and stay in the array until it is compacted.
+    /// The enqueued jobs in order. Jobs before `head` have already been taken, and stay in the array until it is
+    /// compacted.
     private var jobs: [Job] = []
     private var head = 0
     private var turnEnd = TurnEnd()
@@ -30,7 +33,7 @@ struct VirtualJobQueue {
         return jobs[head - 1]
     }
 
-    /// Releases the taken jobs if the queue is empty or many have accumulated.
+    /// Frees the jobs that were already taken, if the queue is empty or more than 1,024 such jobs have accumulated.
     mutating func compact() {
         if head == jobs.count {
             jobs.removeAll(keepingCapacity: jobs.count <= 1024)
@@ -59,7 +62,8 @@ struct VirtualJobQueue {
         turnEnd.add(job, to: phase)
     }
 
-    /// Enqueues the next end-of-turn phase once the queue is empty, or all phases if they are overdue.
+    /// Enqueues the next phase of end-of-turn jobs if the queue is empty. If those jobs have waited for
+    /// `TurnEnd.maxDelay`, enqueues all phases even if the queue is not empty.
     mutating func enqueueDueTurnEndPhases(at now: Instant) {
         guard let next = turnEnd.nextPhase else { return }
         let isOverdue = now - turnEndSince >= TurnEnd.maxDelay
@@ -72,5 +76,5 @@ struct VirtualJobQueue {
         for job in turnEnd.takeAll() { jobs.append(.action(job)) }
     }
 
-    mutating func takeTurnEndJobs(_ phase: TurnPhase) -> [@Sendable () -> Void] { turnEnd.takeJobs(of: phase) }
+    mutating func takeTurnEndJobs(of phase: TurnPhase) -> [@Sendable () -> Void] { turnEnd.takeJobs(of: phase) }
 }

@@ -5,7 +5,7 @@ extension VirtualProcess {
     /// `isCancellable` is true.
     func sleep(for duration: Duration, isCancellable: Bool = true) async throws(CancellationError) {
         let sleeper = Sleeper()
-        timeline.assertThread()
+        timeline.assertOnSimulationThread()
         let key = sleepers.makeKey()
         let isDone = await withTaskCancellationHandler {
             // Use an unsafe continuation, because some tasks of a killed process never resume, as in a real process.
@@ -15,7 +15,7 @@ extension VirtualProcess {
                 }
                 sleeper.continuation = continuation
                 sleepers.add(sleeper, forKey: key)
-                let wait = clock.trueDuration(max(duration, .zero))
+                let wait = clock.trueDuration(ofLocalDuration: max(duration, .zero))
                 sleeper.timer = timeline.schedule(.handler, for: self, at: timeline.now + wait) {
                     sleeper.wake(hasElapsed: true)
                 }

@@ -45,7 +45,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     /// The events that arrived while the process was paused, in order.
     private struct ParkedEvents {
         private var events: [VirtualTimer] = []
-        /// The number of datagrams among the input, which the receive buffer limits.
+        /// The number of parked datagrams, which is limited by the size of the socket's receive buffer.
         private(set) var datagramCount = 0
 
         mutating func add(_ event: VirtualTimer) { events.append(event) }
@@ -61,7 +61,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         }
     }
 
-    /// The virtual time for which work blocks the loop.
+    /// Tracks the virtual time for which work blocks the event loop.
     private struct LoopLoad {
         private let stepCost: Duration
         /// The true time until which the loop is blocked.
@@ -70,23 +70,25 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
         init(stepCost: Duration) { self.stepCost = stepCost }
 
-        /// Blocks the loop for the cost of `steps`, and records an overrun if that takes longer than `threshold`.
-        /// Returns false if steps take no time.
-        mutating func blockForStepCost(steps: Int, at now: Instant, threshold: Duration?) -> Bool {
+        /// Blocks the loop for `stepCost` per visited task, and records an overrun if that time exceeds
+        /// `overrunThreshold`. Returns false without blocking if `stepCost` is zero.
+        mutating func blockIfWorkTakesTime(visitedTaskCount: Int, at now: Instant, overrunThreshold: Duration?) -> Bool
+        {
             guard stepCost > .zero else { return false }
-            let length = stepCost * steps
+            let length = stepCost * visitedTaskCount
             busyUntil = max(busyUntil, now) + length
-            if let threshold, length > threshold { overrun = length }
+            if let overrunThreshold, length > overrunThreshold { overrun = length }
             return true
         }
 
-        /// Removes and returns the duration of the last overrun. Nil if there is none to report.
+        /// Removes and returns the duration of the last job that blocked the loop for longer than the threshold. Nil if
+        /// there is none to report.
         mutating func takeOverrun() -> Duration? { overrun.take() }
     }
 
     /// The maximum number of jobs in one turn. Exceeding the limit indicates a livelock.
     static let spinLimit = 5_000_000
-    /// The maximum number of jobs that a dying process may still run. `maxDyingTimers` is the limit for timers.
+    /// The maximum number of jobs that a dying process may still run.
     static let maxDyingJobs = 1_000_000
     static let maxDyingTimers = 10_000
     /// How far the clock of a dying process jumps forward, so that every deadline has passed.
@@ -98,7 +100,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     let index: Int
     private(set) var state = State.alive
     private var queue = VirtualJobQueue()
-    /// The identity of the running Swift task, or 0. `hop` is the executor on which that task continues next.
+    /// The job address that identifies the running Swift task, or 0 if no task is running. The `hop` property holds the
+    /// executor on which that task continues next.
     private var running: UInt = 0
     private var hop: (job: UnownedJob, place: ExecutorKind)?
     /// Whether the loop has yielded, and has an event scheduled to continue.
@@ -182,7 +185,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         var mixed = (UInt64(bitPattern: tick) ^ jitterSeed) &* 0x9E37_79B9_7F4A_7C15
         mixed ^= mixed >> 32
         let jitter = Int64(mixed % 600_000)
-        let wait = clock.trueDuration(.nanoseconds(tick * 1_000_000 + jitter - now.nanoseconds))
+        let wait = clock.trueDuration(ofLocalDuration: .nanoseconds(tick * 1_000_000 + jitter - now.nanoseconds))
         let timer = timeline.schedule(kind, for: self, at: timeline.now + wait, action)
         timer.suspendedFor = suspendedFor
         return timer
@@ -200,7 +203,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     // MARK: Jobs
 
     func enqueue(_ job: UnownedJob, on place: ExecutorKind) {
-        timeline.assertThread()
+        timeline.assertOnSimulationThread()
         if running != 0, Self.jobAddress(of: job) == running {
             hop = (job, place)
         } else if isAlive, timeline.random.next() & 1 == 0 {
@@ -215,18 +218,18 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     private static func jobAddress(of job: UnownedJob) -> UInt { unsafeBitCast(job, to: UInt.self) }
 
     private func enqueue(_ job: Job) {
-        timeline.assertThread()
+        timeline.assertOnSimulationThread()
         guard state != .dead else { return queue.recordDroppedJob() }
         queue.append(job)
         // A job from outside the process, such as a client call or the node's startup, needs an event to start a turn.
-        if timeline.current !== self { yield(for: 1000) }
+        if timeline.current !== self { yield(forNanoseconds: 1000) }
     }
 
     private func run(_ job: Job) {
         switch job {
         case .task(let job, let place): run(job, on: place)
         case .action(let action): action()
-        case .turnEnd(let phase): for job in queue.takeTurnEndJobs(phase) { job() }
+        case .turnEnd(let phase): for job in queue.takeTurnEndJobs(of: phase) { job() }
         }
     }
 
@@ -261,7 +264,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         }
     }
 
-    /// Returns whether the event may run now. Otherwise, parks, reschedules or drops the event.
+    /// Returns true if the event can run now. Otherwise returns false, after parking the event if the process is
+    /// paused, or rescheduling it if it is a delayed timer. Events of an exited process are dropped.
     func admitEvent(_ timer: VirtualTimer) -> Bool {
         switch state {
         case .dead, .dying: return false
@@ -289,8 +293,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         switch kind {
         case .slice:
             isYielding = false
-            if isBusy { return yield(for: (load.busyUntil - timeline.now).nanoseconds) }
-            reportOverrun()
+            if isBusy { return yield(forNanoseconds: (load.busyUntil - timeline.now).nanoseconds) }
+            reportLoopStall()
         case .timer:
             runAndChargeStepCost { timeline.runInProcess(self, isOnLoop: true, action) }
         default:
@@ -307,16 +311,19 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// Runs `work` on the loop, and then blocks the loop for `stepCost` per ledger task that the work visited.
     private func runAndChargeStepCost(_ work: () -> Void) {
-        _ = StepMeter.takeStepCount()
+        _ = StepMeter.takeVisitedTaskCount()
         work()
-        let steps = StepMeter.takeStepCount()
+        let steps = StepMeter.takeVisitedTaskCount()
         guard steps > 0, isAlive else { return }
-        timeline.recordStepLength(steps, of: index)
-        guard load.blockForStepCost(steps: steps, at: timeline.now, threshold: pauseObserver?.threshold) else { return }
-        yield(for: (load.busyUntil - timeline.now).nanoseconds)
+        timeline.recordStepLength(taskCount: steps, onNode: index)
+        guard
+            load.blockIfWorkTakesTime(
+                visitedTaskCount: steps, at: timeline.now, overrunThreshold: pauseObserver?.threshold)
+        else { return }
+        yield(forNanoseconds: (load.busyUntil - timeline.now).nanoseconds)
     }
 
-    private func reportOverrun() {
+    private func reportLoopStall() {
         guard let length = load.takeOverrun(), let pauseObserver else { return }
         timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(length) }
     }
@@ -335,7 +342,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
                 precondition(
                     jobCount < Self.spinLimit, "Node \(index) is in a livelock: its jobs keep enqueuing more jobs.")
                 if !queue.isEmpty, timeline.shouldYield() {
-                    yield(for: Int64(1000 + timeline.random.next() % 30_000))
+                    yield(forNanoseconds: Int64(1000 + timeline.random.next() % 30_000))
                     break
                 }
             }
@@ -344,7 +351,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         queue.compact()
     }
 
-    private func yield(for nanoseconds: Int64) {
+    private func yield(forNanoseconds nanoseconds: Int64) {
         guard !isYielding, state == .alive || state == .paused else { return }
         isYielding = true
         timeline.schedule(.slice, for: self, at: timeline.now + .nanoseconds(nanoseconds)) {}
@@ -376,15 +383,19 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         // A real loop may run timers before pending input, or run everything in order, so simulate both cases.
         let timersFirst = timeline.random.next() & 1 == 0
         if timersFirst {
-            for timer in waiting where timer.kind == .timer { rescheduleParkedEvent(timer, kind, since) }
-            for timer in waiting where timer.kind != .timer { rescheduleParkedEvent(timer, kind, since) }
+            for timer in waiting where timer.kind == .timer {
+                rescheduleParkedEvent(timer, pauseKind: kind, pausedAt: since)
+            }
+            for timer in waiting where timer.kind != .timer {
+                rescheduleParkedEvent(timer, pauseKind: kind, pausedAt: since)
+            }
         } else {
-            for timer in waiting { rescheduleParkedEvent(timer, kind, since) }
+            for timer in waiting { rescheduleParkedEvent(timer, pauseKind: kind, pausedAt: since) }
         }
-        yield(for: 1000)
+        yield(forNanoseconds: 1000)
     }
 
-    private func rescheduleParkedEvent(_ timer: VirtualTimer, _ kind: PauseKind, _ since: Instant) {
+    private func rescheduleParkedEvent(_ timer: VirtualTimer, pauseKind kind: PauseKind, pausedAt since: Instant) {
         guard timer.isPending else { return }
         if timer.kind == .timer, kind == .asleep {
             // The timer keeps the time that it had left when the machine went to sleep.

@@ -20,7 +20,7 @@ package final class VirtualRedis: @unchecked Sendable {
     package enum Condition { case healthy, replica, full }
     package var condition = Condition.healthy
     package private(set) var counters = RedisCounters()
-    /// The indexes of the nodes that cannot reach the server. Never iterated.
+    /// The indexes of the nodes that cannot reach the server. Never iterated, because set order is not deterministic.
     private var unreachableNodes: Set<Int> = []
     private var clients: [VirtualRegistry] = []
 
@@ -28,7 +28,8 @@ package final class VirtualRedis: @unchecked Sendable {
     private var sentinel: UInt64?
     private var confirmedCluster: ClusterID?
     private var founder: (id: ClusterID, until: Instant)?
-    /// The registered members. This table and the following two are iterated only in sorted order.
+    /// The registered members and the expiry time of each registration. Like `views` and `stored`, this table is
+    /// iterated only in sorted order, so that runs are deterministic.
     private var members: [NodeName: (entry: RegisteredMember, until: Instant)] = [:]
     private var views: [UInt64: (node: NodeName, until: Instant)] = [:]
     private var stored: [TaskID: (token: FencingToken, document: [UInt8], until: Instant)] = [:]
@@ -57,11 +58,12 @@ package final class VirtualRedis: @unchecked Sendable {
         if empty { clear() }
     }
 
-    /// Simulates FLUSHALL. Connected clients notice the flush when they next probe the sentinel key.
+    /// Simulates FLUSHALL. Connected clients notice the flush when they next read the sentinel key, which exists to
+    /// reveal data loss.
     package func flushAll() {
         counters.flushes += 1
         clear()
-        for client in clients { client.handleFlush() }
+        for client in clients { client.handleServerFlush() }
     }
 
     /// Evicts about half of the results, as a cache eviction policy would.
@@ -88,7 +90,7 @@ package final class VirtualRedis: @unchecked Sendable {
     /// Sets whether a node can reach the server. Commands from an unreachable node are silently dropped.
     package func setReachable(_ isReachable: Bool, from node: Int) {
         if isReachable { unreachableNodes.remove(node) } else { unreachableNodes.insert(node) }
-        for client in clients where client.node == node { client.handlePathChange() }
+        for client in clients where client.node == node { client.handleReachabilityChange() }
     }
 
     package func isReachable(from node: Int) -> Bool { !unreachableNodes.contains(node) }
@@ -121,7 +123,7 @@ package final class VirtualRedis: @unchecked Sendable {
         return (true, new)
     }
 
-    func register(_ member: RegisteredMember, _ ttl: Duration) {
+    func register(_ member: RegisteredMember, ttl: Duration) {
         members[member.name] = (member, timeline.now + clampedTTL(ttl))
     }
 
@@ -142,7 +144,7 @@ package final class VirtualRedis: @unchecked Sendable {
         return listing
     }
 
-    func claimFounder(_ candidate: ClusterID, _ ttl: Duration) -> FounderClaim {
+    func claimFounder(_ candidate: ClusterID, ttl: Duration) -> FounderClaim {
         if let confirmedCluster { return FounderClaim(id: confirmedCluster, isConfirmed: true) }
         if let founder, founder.until > timeline.now { return FounderClaim(id: founder.id, isConfirmed: false) }
         founder = (candidate, timeline.now + clampedTTL(ttl))
@@ -155,7 +157,7 @@ package final class VirtualRedis: @unchecked Sendable {
         return id
     }
 
-    func claimView(_ number: UInt64, _ node: NodeName, _ ttl: Duration) -> NodeName {
+    func claimView(number: UInt64, by node: NodeName, ttl: Duration) -> NodeName {
         if let claim = views[number], claim.until > timeline.now { return claim.node }
         views[number] = (node, timeline.now + clampedTTL(ttl))
         counters.viewClaims += 1

@@ -24,16 +24,20 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         private var runID: UInt64?
         private var sentinel: UInt64?
 
-        /// Records the values that a new connection has read, and returns whether data may have been lost.
-        mutating func recordHandshake(runID: UInt64, sentinel: UInt64, wasCreated: Bool) -> Bool {
+        /// Records the server's run ID and sentinel key as read by a new connection. Returns true if they show that
+        /// Redis may have lost its data.
+        mutating func recordHandshakeAndDetectDataLoss(runID: UInt64, sentinel: UInt64, wasSentinelCreated: Bool)
+            -> Bool
+        {
             defer { (self.runID, self.sentinel) = (runID, sentinel) }
-            return wasCreated || (self.sentinel ?? sentinel) != sentinel || (self.runID ?? runID) != runID
+            return wasSentinelCreated || (self.sentinel ?? sentinel) != sentinel || (self.runID ?? runID) != runID
         }
 
-        /// Records the sentinel that a probe has read, and returns whether data may have been lost.
-        mutating func recordProbe(sentinel: UInt64, wasCreated: Bool) -> Bool {
+        /// Records the sentinel key as read by a periodic probe. Returns true if the key shows that Redis may have lost
+        /// its data.
+        mutating func recordProbeAndDetectDataLoss(sentinel: UInt64, wasSentinelCreated: Bool) -> Bool {
             defer { self.sentinel = sentinel }
-            return wasCreated || self.sentinel != sentinel
+            return wasSentinelCreated || self.sentinel != sentinel
         }
     }
 
@@ -81,11 +85,11 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         state = .stopped
         observer = { _ in }
         redis.remove(self)
-        closeConnection(.stopped)
+        closeConnection(withError: .stopped)
     }
 
     /// Stops the client because its process has exited.
-    func detach() { stop() }
+    func stopAfterProcessExit() { stop() }
 
     // MARK: Connecting
 
@@ -97,7 +101,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         let greeting = redis.drawLatency() * 2
         let responseLatency = redis.drawLatency() * 2
         guard redis.isReachable(from: node), greeting + responseLatency <= settings.timeout else {
-            return scheduleTimer(settings.timeout) { [self] in
+            return scheduleTimer(after: settings.timeout) { [self] in
                 if connection == self.connection { backOff(after: .timedOut("Redis did not answer in time")) }
             }
         }
@@ -120,7 +124,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
             let (isNew, sentinel) = redis.readOrCreateSentinel()
             process.timeline.schedule(.registry, for: process, at: process.timeline.now + responseLatency) { [self] in
                 guard connection == self.connection, state == .connecting else { return }
-                let isFresh = dataLoss.recordHandshake(runID: runID, sentinel: sentinel, wasCreated: isNew)
+                let isFresh = dataLoss.recordHandshakeAndDetectDataLoss(
+                    runID: runID, sentinel: sentinel, wasSentinelCreated: isNew)
                 state = .open
                 failures = 0
                 openedAt = process.now
@@ -130,7 +135,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         }
     }
 
-    private func scheduleTimer(_ delay: Duration, _ action: @escaping () -> Void) {
+    private func scheduleTimer(after delay: Duration, _ action: @escaping () -> Void) {
         _ = process.schedule(.timer, after: delay, action)
     }
 
@@ -143,12 +148,12 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         let delay = min(doubled, settings.maxBackoff) * Double.random(in: 0.5...1, using: &random)
         failures += 1
         let connection = connection
-        scheduleTimer(delay) { [self] in if connection == self.connection, state == .backingOff { connect() } }
+        scheduleTimer(after: delay) { [self] in if connection == self.connection, state == .backingOff { connect() } }
         observer(.disconnected(error))
     }
 
     /// Closes the connection, fails the pending calls asynchronously and in order, and then backs off.
-    private func closeConnection(_ error: RegistryError) {
+    private func closeConnection(withError error: RegistryError) {
         connection += 1
         timeoutTimer?.cancel()
         timeoutTimer = nil
@@ -158,7 +163,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         calls = []
         let now = process.now
         guard !pending.isEmpty || state != .stopped else { return }
-        // A failed caller may retry immediately. That call must use neither this connection nor the next one.
+        // Leave the open state first, so that a caller that retries from its failure handler fails instead of using
+        // this connection or the next one.
         if state != .stopped { state = .backingOff }
         process.enqueueOnSimulationThread { [self] in
             for call in pending {
@@ -179,22 +185,22 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         guard state == .open || state == .connecting else { return }
         let connection = connection
         let arrival = process.timeline.now + redis.drawLatency()
-        guard redis.isReachable(from: node) else { return handlePathChange() }
+        guard redis.isReachable(from: node) else { return handleReachabilityChange() }
         process.timeline.schedule(.registry, for: process, at: arrival) { [self] in
             guard connection == self.connection, state == .open else { return }
-            closeConnection(.disconnected("the connection to Redis broke"))
+            closeConnection(withError: .disconnected("the connection to Redis broke"))
         }
     }
 
     /// Schedules a probe after the server's reachability has changed, because an open connection notices the change
     /// only when it probes.
-    func handlePathChange() {
+    func handleReachabilityChange() {
         guard state == .open else { return }
         scheduleProbe()
     }
 
     /// Schedules the probe that notices that the server was flushed.
-    func handleFlush() {
+    func handleServerFlush() {
         guard state == .open else { return }
         scheduleProbe()
     }
@@ -215,9 +221,9 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     private func probeSentinel() {
         guard state == .open else { return }
         send({ $0.readOrCreateSentinel() }) { [self] result in
-            // Dropped: the connection reports its own failure.
+            // Dropped: a probe error is safe to lose, because the connection reports its own failures.
             guard case .success(let (isNew, value)) = result else { return }
-            if dataLoss.recordProbe(sentinel: value, wasCreated: isNew) { observer(.emptied) }
+            if dataLoss.recordProbeAndDetectDataLoss(sentinel: value, wasSentinelCreated: isNew) { observer(.emptied) }
         }
     }
 
@@ -268,7 +274,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
                 calls.removeFirst()
                 completion(result)
                 // Reconnect, because the next Redis address may be the new primary.
-                if condition == .replica, state == .open { closeConnection(Self.readOnly) }
+                if condition == .replica, state == .open { closeConnection(withError: Self.readOnly) }
             }
         }
     }
@@ -287,7 +293,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
                 timeoutTimer = nil
                 guard state == .open, let first = calls.first else { return }
                 guard first.deadline <= process.now else { return scheduleTimeoutCheck() }
-                closeConnection(.timedOut("Redis did not answer within \(settings.timeout)"))
+                closeConnection(withError: .timedOut("Redis did not answer within \(settings.timeout)"))
             }
         }
     }
@@ -296,7 +302,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
 
     func register(_ member: RegisteredMember, ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
         registered = member
-        send({ $0.register(member, ttl) }, completion)
+        send({ $0.register(member, ttl: ttl) }, completion)
     }
 
     func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>) {
@@ -312,13 +318,13 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         send(writes: false, { $0.memberListing(for: cluster) }, completion)
     }
 
-    func claimFounder(
+    func proposeClusterID(
         _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
     ) {
-        send({ $0.claimFounder(candidate, ttl) }, completion)
+        send({ $0.claimFounder(candidate, ttl: ttl) }, completion)
     }
 
-    func confirmCluster(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
+    func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
         cluster = id
         send({ $0.confirmClusterID(id) }, completion)
     }
@@ -327,10 +333,11 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         send(writes: false, { $0.cluster }, completion)
     }
 
-    func claimView(
-        _ number: UInt64, by node: NodeName, ttl: Duration, _ completion: @escaping RegistryCompletion<NodeName>
+    func claimTiebreak(
+        viewNumber number: UInt64, by node: NodeName, ttl: Duration,
+        _ completion: @escaping RegistryCompletion<NodeName>
     ) {
-        send({ $0.claimView(number, node, ttl) }, completion)
+        send({ $0.claimView(number: number, by: node, ttl: ttl) }, completion)
     }
 
     func writeResult(_ result: StoredResult, _ completion: @escaping RegistryCompletion<WriteOutcome>) {

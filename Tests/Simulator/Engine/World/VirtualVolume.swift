@@ -38,7 +38,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     private let disk: VirtualDisk
     private let process: VirtualProcess
     private var batches: [Batch] = []
-    /// The replacements in progress, by file name. Iterated only in sorted order.
+    /// The atomic file replacements in progress, by file name. Iterated only in sorted order, so that runs are
+    /// deterministic.
     private var replacing: [String: Replacing] = [:]
     /// The completions of the reads in progress, by request number.
     private var loads: [UInt64: @Sendable (Result<[UInt8]?, SystemError>) -> Void] = [:]
@@ -52,10 +53,10 @@ final class VirtualVolume: Volume, @unchecked Sendable {
 
     // MARK: Blocking operations
 
-    func list() throws(SystemError) -> [String] { disk.files.map(\.name) }
+    func listFileNames() throws(SystemError) -> [String] { disk.files.map(\.name) }
 
     func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
-        guard let bytes = disk.contents(name) else { return nil }
+        guard let bytes = disk.contents(ofFileNamed: name) else { return nil }
         guard bytes.count <= limit else { throw SystemError(operation: "read \(name)", code: EFBIG) }
         return bytes
     }
@@ -66,9 +67,9 @@ final class VirtualVolume: Volume, @unchecked Sendable {
 
     func replaceBlocking(_ name: String, with bytes: [UInt8]) throws(SystemError) {
         do throws(SystemError) {
-            for operation in disk.replacementOperations(of: name, with: bytes) { try disk.apply(operation) }
+            for operation in disk.operationsToReplaceFile(named: name, with: bytes) { try disk.apply(operation) }
         } catch {
-            disk.removeTemporaryFile(for: name)
+            disk.removeTemporaryFile(forFileNamed: name)
             throw error
         }
     }
@@ -91,7 +92,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     /// Schedules the first queued batch, which is applied when its latency has passed.
     private func startNextBatch() {
         guard let batch = batches.first else { return }
-        batches[0].progress = drawProgress(of: batch.operations)
+        batches[0].progress = drawCompletionTimes(of: batch.operations)
         // The event belongs to no process, because the kernel finishes started I/O even if the process is paused.
         process.timeline.schedule(
             .disk, for: nil, node: process.index, at: batches[0].progress.ends.last ?? process.timeline.now,
@@ -109,7 +110,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         }
     }
 
-    private func drawProgress(of operations: [FileOperation]) -> Progress {
+    private func drawCompletionTimes(of operations: [FileOperation]) -> Progress {
         var at = process.timeline.now
         return Progress(
             ends: operations.map { operation in
@@ -131,7 +132,9 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
     ) {
         guard !isDetached else { return process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) } }
-        guard var file = replacing[name] else { return write(name, bytes, [completion]) }
+        guard var file = replacing[name] else {
+            return startReplacingFile(named: name, with: bytes, completions: [completion])
+        }
         var completions = file.next?.completions ?? []
         guard completions.count < Self.maxWaiters else {
             return process.enqueueOnSimulationThread {
@@ -143,8 +146,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         replacing[name] = file
     }
 
-    func load(
-        _ name: String, from offset: Int, count: Int,
+    func readRange(
+        of name: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
     ) {
         guard !isDetached else { return process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) } }
@@ -156,22 +159,22 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             detail: UInt64(count)
         ) { [self] in
             guard !isDetached else { return }
-            let bytes = disk.contents(name).map { Array($0.dropFirst(offset).prefix(count)) }
+            let bytes = disk.contents(ofFileNamed: name).map { Array($0.dropFirst(offset).prefix(count)) }
             process.deliverInput(.disk) { [self] in loads.removeValue(forKey: number)?(.success(bytes)) }
         }
     }
 
-    func freeBytes(completion: @escaping @Sendable (Int?) -> Void) {
+    func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void) {
         process.enqueueOnSimulationThread { [disk] in completion(max(0, disk.settings.capacity - disk.usedBytes)) }
     }
 
-    private func write(
-        _ name: String, _ bytes: [UInt8], _ completions: [@Sendable (Result<Void, SystemError>) -> Void]
+    private func startReplacingFile(
+        named name: String, with bytes: [UInt8], completions: [@Sendable (Result<Void, SystemError>) -> Void]
     ) {
         lastNumber += 1
         let number = lastNumber
-        let operations = disk.replacementOperations(of: name, with: bytes)
-        let progress = drawProgress(of: operations)
+        let operations = disk.operationsToReplaceFile(named: name, with: bytes)
+        let progress = drawCompletionTimes(of: operations)
         replacing[name] = Replacing(
             operations: operations, completions: completions, number: number, progress: progress)
         process.timeline.schedule(
@@ -180,12 +183,12 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         ) { [self] in
             guard !isDetached, replacing[name]?.number == number else { return }
             let result = applyOperations(operations).mapError(\.error)
-            if case .failure = result { disk.removeTemporaryFile(for: name) }
+            if case .failure = result { disk.removeTemporaryFile(forFileNamed: name) }
             replacing[name]?.progress.isApplied = true
             process.deliverInput(.disk) { [self] in
                 guard !isDetached else { return }
                 let next = replacing.removeValue(forKey: name)?.next
-                if let next { write(name, next.bytes, next.completions) }
+                if let next { startReplacingFile(named: name, with: next.bytes, completions: next.completions) }
                 for completion in completions { completion(result) }
             }
         }
@@ -209,13 +212,17 @@ final class VirtualVolume: Volume, @unchecked Sendable {
 
     /// Handles the exit of the process: applies a prefix of the operations in progress, and fails all pending
     /// completions.
-    func handleProcessExit(_ random: inout SeededGenerator) {
+    func interruptPendingOperations(using random: inout SeededGenerator) {
         guard !isDetached else { return }
         isDetached = true
         let names = replacing.keys.sorted()
-        if let batch = batches.first { applyRandomPrefix(batch.operations, batch.progress, &random) }
+        if let batch = batches.first {
+            applyRandomPrefix(of: batch.operations, progress: batch.progress, using: &random)
+        }
         for name in names {
-            if let file = replacing[name] { applyRandomPrefix(file.operations, file.progress, &random) }
+            if let file = replacing[name] {
+                applyRandomPrefix(of: file.operations, progress: file.progress, using: &random)
+            }
         }
         for batch in batches {
             process.enqueueOnSimulationThread {
@@ -236,10 +243,12 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         loads = [:]
     }
 
-    /// Applies either the operations that had time to finish or a random prefix, because a disk may finish one
+    /// Applies the first few of the operations that a process exit interrupted. Half of the time these are the
+    /// operations that had time to finish. Otherwise their number is random, because a real disk may finish one
     /// operation long before the next.
-    private func applyRandomPrefix(_ operations: [FileOperation], _ progress: Progress, _ random: inout SeededGenerator)
-    {
+    private func applyRandomPrefix(
+        of operations: [FileOperation], progress: Progress, using random: inout SeededGenerator
+    ) {
         guard !progress.isApplied else { return }
         let now = process.timeline.now
         let whole =
@@ -248,7 +257,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         for (index, operation) in operations.enumerated().prefix(whole + 1) {
             if index == whole { return disk.applyInterruptedOperation(operation) }
             // An error stops the remaining operations.
-            guard (try? disk.apply(operation)) != nil else { return }  // Dropped: the caller is dead.
+            guard (try? disk.apply(operation)) != nil else { return }  // Dropped: no process is left to receive the I/O error.
         }
     }
 }

@@ -12,9 +12,9 @@ import Logging
 ///     let world = World(WorldSettings(seed: 1, nodes: 3))
 ///     for node in world.nodes { node.start() }
 ///     world.run(until: { world.nodes.allSatisfy { $0.state == .up } }, atMost: .seconds(20))
-///     world.nodes[0].call { await $0.submission.submit(specs) } _: { outcomes in ... }   // nil: the process died first
-///     world.after(.seconds(1)) { world.nodes[1].crash(.kill) }
-///     world.network.cut(from: 0, to: 2)
+///     world.nodes[0].callService { await $0.submission.submit(specs) } _: { outcomes in ... }
+///     world.schedule(after: .seconds(1)) { world.nodes[1].crash(.kill) }
+///     world.network.cutPath(from: 0, to: 2)
 ///     world.run(for: .seconds(10))
 ///     world.shutDown()
 ///
@@ -24,7 +24,7 @@ package final class World: @unchecked Sendable {
     /// The virtual clock and the queue of future events.
     package let timeline: Timeline
     package let network: VirtualNetwork
-    /// Nil if the nodes use a `StaticRegistry` instead of Redis.
+    /// The simulated Redis server. Nil if the nodes use a `StaticRegistry` instead.
     package let redis: VirtualRedis?
     /// The record of handler runs, which the checkers read.
     package let observations: Observations
@@ -57,7 +57,7 @@ package final class World: @unchecked Sendable {
     /// - Returns: Whether the condition held within `limit`.
     @discardableResult
     package func run(until condition: () -> Bool, atMost limit: Duration) -> Bool {
-        timeline.run(until: timeline.now + limit, condition)
+        timeline.run(until: timeline.now + limit, stoppingWhen: condition)
     }
 
     /// Schedules `action` to be called from `run` after `delay`. Pauses and crashes of nodes do not affect the action,
@@ -80,7 +80,7 @@ package final class World: @unchecked Sendable {
 
     /// Returns an independent random generator for `label`, so that one consumer's draws do not change another's
     /// numbers.
-    package func makeGenerator(_ label: String) -> SeededGenerator {
+    package func makeRandomGenerator(label: String) -> SeededGenerator {
         var hash: UInt64 = 0xcbf2_9ce4_8422_2325
         for byte in label.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01b3 }
         return SeededGenerator(seed: settings.seed ^ hash)
@@ -91,13 +91,13 @@ package final class World: @unchecked Sendable {
     /// Adds a stopped node with an empty disk. Call `start()` on the node to run it.
     ///
     /// - Parameters:
-    ///   - others: The indexes of the seed nodes, or nil for the first three nodes. Without a registry, the first seed
-    ///     founds the cluster.
+    ///   - seedIndexes: The indexes of the seed nodes, or nil for the first three nodes. Without a registry, the first
+    ///     seed creates the cluster.
     ///   - name: The node's name, or nil for a unique name. Pass the name of an existing node to replace that node.
     @discardableResult
-    package func addNode(seeds others: [Int]? = nil, named name: NodeName? = nil) -> SimulatedNode {
+    package func addNode(seeds seedIndexes: [Int]? = nil, named name: NodeName? = nil) -> SimulatedNode {
         let index = nodes.count
-        let seeds = (others ?? Array(0..<min(3, max(1, settings.nodes)))).map { VirtualNetwork.gossipAddress($0) }
+        let seeds = (seedIndexes ?? Array(0..<min(3, max(1, settings.nodes)))).map { VirtualNetwork.gossipAddress($0) }
         let node = SimulatedNode(index: index, name: name, world: self, seeds: seeds, seed: random.next())
         nodes.append(node)
         return node
@@ -106,11 +106,12 @@ package final class World: @unchecked Sendable {
     /// Nodes of other clusters that have the same cluster name. Each runs on the machine of a stopped node.
     private var foreignNodes: [SimulatedNode] = []
 
-    /// Adds a node that founds another cluster at the address of machine `host`. The node has an empty disk and no
-    /// registry.
-    package func addForeignNode(at host: Int, named name: NodeName) -> SimulatedNode {
+    /// Adds a node that creates a separate cluster at the address of the machine `hostIndex`. The node has an empty
+    /// disk and no registry.
+    package func addForeignNode(at hostIndex: Int, named name: NodeName) -> SimulatedNode {
         let foreignNode = SimulatedNode(
-            index: host, name: name, world: self, seeds: [VirtualNetwork.gossipAddress(host)], seed: random.next(),
+            index: hostIndex, name: name, world: self, seeds: [VirtualNetwork.gossipAddress(hostIndex)],
+            seed: random.next(),
             isForeign: true)
         foreignNodes.append(foreignNode)
         return foreignNode

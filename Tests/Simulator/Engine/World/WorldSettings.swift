@@ -19,10 +19,11 @@ package struct WorldSettings: Sendable {
     package var maxKeyBytes: Int?
     /// Limits on the finished tasks that a ledger retains.
     package var retention = Retention()
-    /// The number of ledgers of departed nodes beyond which a new node reuses the oldest such ledger.
+    /// The maximum number of ledgers left behind by departed nodes. Beyond this number, a joining node reuses the
+    /// oldest of these ledgers instead of creating one.
     package var spareLedgers = Limits.spareLedgers
-    /// The number of tasks that a node processes per step. The default is so small that a failover takes many steps, as
-    /// it would with a million tasks.
+    /// The number of tasks that a node processes in one event loop step. The default is very small, so that a failover
+    /// takes many steps, as it would with a million tasks.
     package var tasksPerStep = 5
     /// Virtual time that the event loop spends on each task it visits. A high cost makes a thousand tasks as slow as a
     /// million.
@@ -44,7 +45,8 @@ package struct WorldSettings: Sendable {
     package var workerTypeRetention = Limits.workerTypeRetention
     /// How long a node remembers departed members.
     package var memberRetention = Duration.seconds(86_400)
-    /// How long the idempotency key of a schedule's firing is retained, in milliseconds.
+    /// How long a node retains the idempotency key that prevents a schedule from firing twice for the same time, in
+    /// milliseconds.
     package var firingRetention = Limits.firingKeyMilliseconds
     /// The queues that each node serves, by node index. A node without an entry serves all queues.
     package var queues: [Int: [String]] = [:]

@@ -74,7 +74,7 @@ struct DependencyTests {
         #expect(record.status == .scheduled)
         #expect(record.due == due)
         #expect(record.transitions(acceptedBy: nil).map(\.kind) == [.accepted, .released])
-        let before = record.state(at: record.id.createdAt, wallClock: { _ in Sample.timestamp })
+        let before = record.historicalState(at: record.id.createdAt, toWallClock: { _ in Sample.timestamp })
         guard case .found(let state) = before else { throw Unexpected() }
         #expect(state.status == .blocked)
     }
@@ -166,7 +166,8 @@ struct DependencyTests {
         let harness = OwnerHarness(slots: 1, maxQueued: 10_000)
         let parent = isElsewhere ? Sample.task(9) : try harness.submit(TaskSpec(type: "t"))[0]
         let children = try harness.owner.submit(
-            Array(repeating: Self.childSpec(of: parent), count: 2100), request: 2, at: harness.now, microseconds: 1)
+            Array(repeating: Self.childSpec(of: parent), count: 2100), requestID: 2, at: harness.now,
+            microsecondsSinceEpoch: 1)
         let outcome = ParentOutcome(end: .completed, result: Array(repeating: 0x30, count: Limits.parentResultBytes))
         let starts = harness.runTurn().starts
         if let attempt = starts.first?.attempt {
@@ -179,7 +180,7 @@ struct DependencyTests {
             let polled = takeParentsToPoll(harness)
             if isElsewhere, !polled.isEmpty {
                 #expect(polled == [parent])
-                harness.owner.handleParentOutcome(parent, outcome, timestamp: Sample.timestamp)
+                harness.owner.recordOutcomeInChildren(ofParent: parent, outcome: outcome, timestamp: Sample.timestamp)
             }
             let unblocked = children.count { harness.owner.task($0)?.status != .blocked }
             #expect((unblocked - last) * Limits.parentResultBytes <= 4 << 20, "one step")
@@ -201,7 +202,8 @@ struct DependencyTests {
         // The new view may have moved the parent to another owner.
         harness.install(view: 2)
         #expect(takeParentsToPoll(harness) == [Sample.task(9)])
-        harness.owner.handleParentOutcome(Sample.task(9), Self.completed, timestamp: Sample.timestamp)
+        harness.owner.recordOutcomeInChildren(
+            ofParent: Sample.task(9), outcome: Self.completed, timestamp: Sample.timestamp)
         #expect(harness.owner.task(child)?.status == .pending)
         harness.now = harness.now + Limits.parentPollInterval
         #expect(takeParentsToPoll(harness) == [])
@@ -214,7 +216,7 @@ struct DependencyTests {
             #expect(takeParentsToPoll(harness) == [Sample.task(9)])
             #expect(harness.owner.task(child)?.status == .blocked)
             harness.owner.handleParentNotFound(Sample.task(9), at: harness.now, timestamp: Sample.timestamp)
-            if poll == 1 { harness.owner.handleParentFound(Sample.task(9)) }
+            if poll == 1 { harness.owner.resetNotFoundCount(ofParent: Sample.task(9)) }
             if poll == 1 {
                 harness.owner.handleParentNotFound(Sample.task(9), at: harness.now, timestamp: Sample.timestamp)
             }
@@ -236,12 +238,12 @@ struct DependencyTests {
         _ = takeParentsToPoll(harness)
         let copy = try #require(harness.copy(of: Sample.ledger))
         let other = OwnerHarness(slots: 1)
-        other.owner.stepDown(Sample.ledger, into: &other.effects)
+        other.owner.stepDown(asPrimaryOf: Sample.ledger, into: &other.effects)
         other.install(view: 2, term: 2, copy: copy)
         #expect(other.owner.task(child)?.status == .blocked)
         #expect(takeParentsToPoll(other) == [Sample.task(9)])
         // The old primary stops polling.
-        harness.owner.stepDown(Sample.ledger, into: &harness.effects)
+        harness.owner.stepDown(asPrimaryOf: Sample.ledger, into: &harness.effects)
         harness.now = harness.now + Limits.parentPollInterval
         #expect(takeParentsToPoll(harness) == [])
     }
@@ -249,7 +251,8 @@ struct DependencyTests {
     @Test func unblockedTaskDoesNotStartBeforeTheParentOutcomeIsCommitted() throws {
         let harness = OwnerHarness(slots: 1, backups: [Sample.replica("b")])
         let child = try harness.submit(Self.childSpec(of: Sample.task(9)))[0]
-        harness.owner.handleParentOutcome(Sample.task(9), Self.completed, timestamp: Sample.timestamp)
+        harness.owner.recordOutcomeInChildren(
+            ofParent: Sample.task(9), outcome: Self.completed, timestamp: Sample.timestamp)
         #expect(harness.owner.task(child)?.status == .pending)
         #expect(harness.runTurn().starts == [])
         #expect(harness.owner.task(child)?.status == .processing)
@@ -262,9 +265,11 @@ struct DependencyTests {
         spec.expiry = 1000
         let second = try harness.submit(spec)[0]
         #expect(
-            harness.owner.cancel(first, request: 5, timestamp: Sample.timestamp, into: &harness.effects) == .cancelled)
+            harness.owner.cancel(first, requestID: 5, timestamp: Sample.timestamp, into: &harness.effects) == .cancelled
+        )
         let decision = harness.owner.applyChange(
-            .change(priority: .high, delay: 500), for: second, request: 6, at: harness.now, timestamp: Sample.timestamp)
+            .change(priority: .high, delay: 500), for: second, requestID: 6, at: harness.now,
+            timestamp: Sample.timestamp)
         #expect(decision == .done)
         #expect(harness.owner.task(second)?.status == .blocked)
         #expect(harness.owner.task(second)?.due == harness.now + .milliseconds(500))

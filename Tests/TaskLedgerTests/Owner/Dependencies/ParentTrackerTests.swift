@@ -12,21 +12,21 @@ import Testing
         tracker.addChildren([Sample.task(2)], of: parent)
         tracker.addChildren([Sample.task(3)], of: parent)
         #expect(tracker.takeNextDuePoll(at: now)?.children == [Sample.task(2), Sample.task(3)])
-        tracker.scheduleNextPoll(parent, at: now)
+        tracker.scheduleNextPoll(of: parent, at: now)
         #expect(!tracker.hasDuePolls(at: now))
         return tracker
     }
 
     @Test func earlierPollReplacesTheScheduledPoll() {
         var tracker = makeTrackerAfterFirstPoll()
-        tracker.handleLocalOutcome(parent)
+        tracker.pollImmediatelyIfAwaited(parent)
         #expect(tracker.takeNextDuePoll(at: now)?.parent == parent)
         #expect(tracker.takeNextDuePoll(at: now + Limits.parentPollInterval) == nil)
     }
 
     @Test(arguments: [false, true]) func rescanPollsImmediatelyUnlessTheParentWasNotFound(isUnknown: Bool) {
         var tracker = makeTrackerAfterFirstPoll()
-        if isUnknown { _ = tracker.recordNotFound(parent, at: now) }
+        if isUnknown { _ = tracker.recordMissAndCheckIfLost(parent: parent, at: now) }
         tracker.startRescan(at: now)
         tracker.continueRescan(at: now, upTo: 10)
         #expect(tracker.hasDuePolls(at: now) != isUnknown)
@@ -34,9 +34,9 @@ import Testing
 
     @Test func onlyConsecutiveNotFoundResponsesMarkAParentLost() {
         var tracker = makeTrackerAfterFirstPoll()
-        _ = tracker.recordNotFound(parent, at: now)
-        tracker.recordFound(parent)
-        let last = (1...10).first { _ in tracker.recordNotFound(parent, at: now) }
+        _ = tracker.recordMissAndCheckIfLost(parent: parent, at: now)
+        tracker.resetNotFoundCount(of: parent)
+        let last = (1...10).first { _ in tracker.recordMissAndCheckIfLost(parent: parent, at: now) }
         #expect(last == Limits.parentNotFoundLimit)
     }
 }

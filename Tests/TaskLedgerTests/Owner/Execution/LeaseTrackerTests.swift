@@ -18,7 +18,7 @@ import Testing
     @Test func removingALeaseKeepsOnlyItsFencingDelay() {
         var leases = LeaseTracker(revoked: [attempt.id: Sample.instant(5)], unverified: [attempt.id: attempt])
         leases.progress[attempt.id] = (attempt, TaskProgress(thousandths: 1, at: Sample.timestamp))
-        _ = leases.removeLease(attempt.id)
+        _ = leases.removeLeaseReturningTimer(of: attempt.id)
         #expect(leases.unverified.isEmpty && leases.progress.isEmpty)
         #expect(leases.needsTimer(at: Sample.instant(5), for: attempt.id))
     }

@@ -162,11 +162,11 @@ import Testing
         #expect(unverified.map(\.holder) == [Sample.thief])
         let attempt = AttemptID(ledger: Sample.ledger, id: Sample.task(1), token: Sample.token(1))
         #expect(unverified.first?.attempts == [attempt])
-        harness.owner.handleLeaseVerification(
+        harness.owner.applyLeaseVerification(
             confirmed: [attempt], notHeld: [], at: harness.now, timestamp: Sample.timestamp)
         #expect(harness.owner.unverifiedLeasesByHolder().isEmpty)
         #expect(harness.status(Sample.task(1)) == .processing)
-        harness.owner.handleLeaseVerification(
+        harness.owner.applyLeaseVerification(
             confirmed: [], notHeld: [attempt], at: harness.now, timestamp: Sample.timestamp)
         #expect(harness.status(Sample.task(1)) == .pending)
         #expect(harness.owner.task(Sample.task(1))?.interruptions == 0, "a task that never arrived is not blamed")
@@ -187,7 +187,7 @@ import Testing
     /// The view is already obsolete, and a later view may rely on this copy.
     @Test func nodeDoesNotBecomePrimaryIfItsCopyHasSeenAHigherTerm() {
         var copy = Self.makeCopyWithLeases()
-        copy.observeTerm(Term(5))
+        copy.raiseHighestTerm(to: Term(5))
         let harness = OwnerHarness()
         harness.stepDown()
         harness.effects = []

@@ -10,7 +10,8 @@ import Testing
     private static func leaseTask(_ harness: OwnerHarness) throws -> AttemptID {
         let request = WorkerLeaseRequest(worker: worker.name, leaseMilliseconds: 5000, wanted: 1, taskTypes: ["t"])
         let assignments = harness.owner.leaseTasks(
-            for: request, as: worker, at: Sample.me.name, bytes: 1 << 20, now: harness.now, timestamp: Sample.timestamp)
+            for: request, as: worker, via: Sample.me.name, maxBytes: 1 << 20, at: harness.now,
+            timestamp: Sample.timestamp)
         return try #require(assignments.first).attempt
     }
 
@@ -21,7 +22,8 @@ import Testing
         let update = AttemptUpdate(
             attempt: attempt, progress: fraction.map { TaskProgress($0, nil, at: Sample.timestamp) },
             checkpoint: checkpoint.map { Array($0.utf8) })
-        return harness.owner.handleAttemptUpdate(update, from: holder, at: harness.now, timestamp: Sample.timestamp)
+        return harness.owner.recordProgressOrCheckpoint(
+            update, from: holder, at: harness.now, timestamp: Sample.timestamp)
     }
 
     @Test func nextAttemptInheritsTheCheckpointButNotTheProgress() throws {
@@ -59,7 +61,7 @@ import Testing
             let report = AttemptReport(attempt: attempt, outcome: isCompleted ? .completed([0x31]) : .failed(failure))
             #expect(
                 harness.owner.receive(
-                    report, of: Self.worker, request: 1, at: harness.now, timestamp: Sample.timestamp,
+                    report, fromWorker: Self.worker, requestID: 1, at: harness.now, timestamp: Sample.timestamp,
                     into: &harness.effects))
             #expect(harness.owner.task(id)?.status == (isCompleted ? .completed : .failed))
             #expect(harness.owner.task(id)?.checkpoint == (isCompleted ? [] : Array("[1]".utf8)))
@@ -76,7 +78,8 @@ import Testing
             #expect(Self.sendUpdate(harness, attempt, nil, checkpoint) == .recorded)
             let record = try #require(harness.task(id))
             let lease = try #require(record.lease)
-            harness.owner.interruptAttempt(record, lease, isBlamed: true, in: 0, timestamp: Sample.timestamp)
+            harness.owner.interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: true, inLedgerAt: 0, timestamp: Sample.timestamp)
         }
         for page in 1...20 { try interruptAttempt(saving: "[\(page)]") }
         #expect(harness.status(id) == .pending)

@@ -7,12 +7,12 @@ import Testing
     @Test func reservedSlotIsNotFreeEvenWhenIdle() {
         var slots = SlotCounter(count: 2)
         slots.occupySlot(isReserved: true)
-        slots.setIdleCount(0)
+        slots.updateFreeCount(idleSlots: 0)
         #expect(slots.free == 0)
-        slots.setIdleCount(2)
+        slots.updateFreeCount(idleSlots: 2)
         #expect(slots.free == 1)
         slots.endReservation()
-        slots.setIdleCount(2)
+        slots.updateFreeCount(idleSlots: 2)
         #expect(slots.areAllFree)
     }
 

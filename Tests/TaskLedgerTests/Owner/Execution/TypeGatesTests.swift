@@ -47,7 +47,7 @@ import Testing
         // The task of type u is not blocked.
         #expect(started.map(\.id) == [ids[0], ids[1], ids[3]])
         #expect(harness.owner.task(ids[2]).map { harness.owner.waitCause(of: $0, at: harness.now) } == .typeLimited)
-        #expect(!harness.owner.mayHaveReadyTasks(["t"]) && harness.owner.firstInvariantViolation() == nil)
+        #expect(!harness.owner.mayHaveReadyTasks(ofTypes: ["t"]) && harness.owner.firstInvariantViolation() == nil)
         Self.finishAttempt(harness, started[0].attempt, hasFailed: false)
         harness.owner.setFreeSlots(6)
         #expect(harness.runTurn().starts.map(\.id) == [ids[2]])
@@ -147,7 +147,7 @@ import Testing
         harness.owner.setFreeSlots(2)
         #expect(harness.runTurn().starts.map(\.id) == [ids[0], ids[1]])
         #expect(harness.owner.firstInvariantViolation() == nil)
-        _ = harness.owner.cancel(ids[2], request: 7, timestamp: Sample.timestamp, into: &harness.effects)
+        _ = harness.owner.cancel(ids[2], requestID: 7, timestamp: Sample.timestamp, into: &harness.effects)
         #expect(harness.owner.firstInvariantViolation() == nil)
         let more = try Self.submit(harness, "t")
         harness.owner.setTypeRules([:])
@@ -164,12 +164,13 @@ import Testing
         let worker = NodeID(name: Sample.name("w"), generation: Generation(7))
         #expect(
             harness.owner.leaseTasks(
-                for: request, as: worker, at: Sample.me.name, bytes: 1 << 20, now: harness.now,
+                for: request, as: worker, via: Sample.me.name, maxBytes: 1 << 20, at: harness.now,
                 timestamp: Sample.timestamp
             ).count == 2)
         #expect(
             harness.owner.grantTasks(
-                to: Sample.thief, slots: 4, limit: 4, minimumPriority: .low, bytes: 1 << 20, at: harness.now,
+                to: Sample.thief, thiefSlotCount: 4, maxTasks: 4, minimumPriority: .low, maxBytes: 1 << 20,
+                at: harness.now,
                 timestamp: Sample.timestamp) == 0)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
@@ -177,12 +178,12 @@ import Testing
     @Test func failureDuringTheCooldownDoesNotExtendIt() {
         var (gates, ready) = (TypeGates(), FilteredReadyQueue(serving: nil))
         let breaker = TypeRules.Breaker(failures: 2, cooldown: .seconds(1))
-        gates.setRules(["t": TypeRules(breaker: breaker)], running: [:], ready: &ready)
+        gates.setRules(["t": TypeRules(breaker: breaker)], runningTasksByType: [:], readyQueue: &ready)
         for time: Int64 in 1...3 {
-            gates.recordAttemptResult(of: "t", hasFailed: true, at: Sample.instant(time), ready: &ready)
+            gates.recordAttemptResult(ofType: "t", hasFailed: true, at: Sample.instant(time), readyQueue: &ready)
         }
-        #expect(gates.waitCause(of: "t") == .breakerOpen(.open(until: Sample.instant(1002))))
-        gates.setRules(["t": TypeRules()], running: [:], ready: &ready)
-        #expect(gates.waitCause(of: "t") == nil && gates.nextCooldownEnd == nil)
+        #expect(gates.waitCause(ofType: "t") == .breakerOpen(.open(until: Sample.instant(1002))))
+        gates.setRules(["t": TypeRules()], runningTasksByType: [:], readyQueue: &ready)
+        #expect(gates.waitCause(ofType: "t") == nil && gates.nextCooldownEnd == nil)
     }
 }

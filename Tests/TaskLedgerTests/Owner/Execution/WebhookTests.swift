@@ -23,7 +23,7 @@ import Testing
 
     /// Runs one event loop turn, including the creation of pending deliveries, and returns the started assignments.
     @discardableResult static func runTurn(_ harness: OwnerHarness) -> [Assignment] {
-        harness.owner.createPendingDeliveries(at: harness.now)
+        harness.owner.createPendingWebhookTasks(at: harness.now)
         harness.owner.setFreeSlots(8)
         return harness.runTurn().starts
     }
@@ -63,7 +63,7 @@ import Testing
         case .poisoned:
             for _ in 0..<Limits.poisonInterruptions {
                 let attempt = try #require(harness.grantToThief().first ?? harness.runTurn().starts.first)
-                harness.owner.handleAttemptsStarted([attempt.attempt], at: harness.now, timestamp: Sample.timestamp)
+                harness.owner.recordAttemptsStarted([attempt.attempt], at: harness.now, timestamp: Sample.timestamp)
                 if harness.owner.task(id)?.lease?.holder == Sample.thief {
                     harness.install(view: 2, members: [Sample.me])
                     harness.install(view: 3)
@@ -166,7 +166,7 @@ import Testing
         harness.reportOutcome(try #require(harness.runTurn().starts.first).attempt, .completed([0x31]))
         harness.commitPendingEntries()
         if isDoneBefore {
-            harness.owner.createPendingDeliveries(at: harness.now)
+            harness.owner.createPendingWebhookTasks(at: harness.now)
             harness.commitPendingEntries()
         }
         let copy = try #require(harness.copy(of: Sample.ledger))
@@ -183,7 +183,7 @@ import Testing
         #expect(successor.owner.firstInvariantViolation() == nil)
         // After the registry is flushed, outcomes are written to it again, but the webhook is not sent again.
         successor.markOutcomeStored(id)
-        successor.owner.rewriteOutcomes()
+        successor.owner.queueOutcomesForRegistryRewrite()
         successor.commitPendingEntries()
         Self.runTurn(successor)
         #expect(Self.deliveries(successor).count == 1)
@@ -196,8 +196,8 @@ import Testing
         let before = try #require(harness.copy(of: Sample.ledger))
         harness.reportOutcome(attempt, .completed([0x31]))
         harness.commitPendingEntries()
-        harness.owner.createPendingDeliveries(at: harness.now)
-        let tail = try #require(harness.copy(of: Sample.ledger)?.entries(after: before.last.sequence))
+        harness.owner.createPendingWebhookTasks(at: harness.now)
+        let tail = try #require(harness.copy(of: Sample.ledger)?.entries(afterSequence: before.last.sequence))
         #expect(tail.contains { if case .callbackCreated = $0.event { true } else { false } })
         let successor = OwnerHarness(slots: 8)
         successor.stepDown()
@@ -241,17 +241,17 @@ import Testing
 
     @Test func workflowCreatesOneDeliveryWhenItCompletes() throws {
         let harness = OwnerHarness(slots: 8)
-        let ids = harness.owner.makeIDs(for: Sample.ledger, count: 2, microseconds: 1)
+        let ids = harness.owner.makeTaskIDs(for: Sample.ledger, count: 2, microsecondsSinceEpoch: 1)
         var root = TaskSpec(type: "workflow")
         root.workflow = WorkflowPart(workflow: ids[0], ref: "", role: .root(WorkflowPlan()))
         root.callbackURL = Self.url
         var step = TaskSpec(type: "t")
         step.workflow = WorkflowPart(workflow: ids[0], ref: "a", role: .step)
-        _ = try harness.owner.submit([root, step], ids: ids, request: 1, at: harness.now, microseconds: 1)
+        _ = try harness.owner.submit([root, step], ids: ids, requestID: 1, at: harness.now, microsecondsSinceEpoch: 1)
         harness.reportOutcome(try #require(harness.runTurn().starts.first).attempt, .completed([0x31]))
         for _ in 0..<3 {
             harness.commitPendingEntries()
-            harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microseconds: 2)
+            harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microsecondsSince1970: 2)
         }
         harness.commitPendingEntries()
         Self.runTurn(harness)

@@ -29,7 +29,7 @@ import Testing
     @Test func inheritedTasksAreNotStartedOrGrantedDuringTheFencingDelay() throws {
         let harness = Self.makeHarnessAfterFailover()
         let end = harness.now + Self.fencingDelay
-        #expect(harness.owner.fencedUntil(Sample.ledger) == end)
+        #expect(harness.owner.fencingDelayEnd(of: Sample.ledger) == end)
         #expect(harness.owner.fencedTaskCount == 4)
         #expect(harness.owner.readyCount == 0)
         #expect(harness.owner.headPriority == nil)
@@ -58,7 +58,7 @@ import Testing
             let harness = Self.makeHarnessAfterFailover(delay: delay)
             let started = harness.runTurn().starts.count
             #expect(started == 4)
-            #expect(harness.owner.fencedUntil(Sample.ledger) == nil)
+            #expect(harness.owner.fencingDelayEnd(of: Sample.ledger) == nil)
         }
     }
 
@@ -163,7 +163,7 @@ import Testing
                 LedgerRole(
                     ledger: other, term: Term(2), backups: [], isHome: false,
                     fencedUntil: harness.now + Self.fencingDelay),
-            ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, copies: { _ in copy },
+            ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, takeReplica: { _ in copy },
             into: &harness.effects)
         #expect(harness.owner.readyCount == 1)
         #expect(harness.runTurn().starts.map(\.id) == own)
@@ -172,11 +172,13 @@ import Testing
     @Test func fencingDelayCanBeShortenedButNotExtended() {
         let harness = Self.makeHarnessAfterFailover()
         let now = harness.now
-        harness.owner.shortenFencingDelays({ _ in now + .milliseconds(100) }, at: now)
-        #expect(harness.owner.fencedUntil(Sample.ledger) == now + .milliseconds(100))
-        harness.owner.shortenFencingDelays({ _ in now + .seconds(9) }, at: now)
-        #expect(harness.owner.fencedUntil(Sample.ledger) == now + .milliseconds(100), "a fencing delay is not extended")
-        harness.owner.shortenFencingDelays({ _ in nil }, at: now)
+        harness.owner.shortenFencingDelays(to: { _ in now + .milliseconds(100) }, at: now)
+        #expect(harness.owner.fencingDelayEnd(of: Sample.ledger) == now + .milliseconds(100))
+        harness.owner.shortenFencingDelays(to: { _ in now + .seconds(9) }, at: now)
+        #expect(
+            harness.owner.fencingDelayEnd(of: Sample.ledger) == now + .milliseconds(100),
+            "a fencing delay is not extended")
+        harness.owner.shortenFencingDelays(to: { _ in nil }, at: now)
         #expect(harness.runTurn().starts.count == 4)
     }
 
@@ -184,11 +186,11 @@ import Testing
     @Test func laterViewInTheSameTermCanEndAFencingDelayButNotStartOne() {
         let harness = Self.makeHarnessAfterFailover()
         harness.install(view: 3, term: 2, fencedUntil: harness.now + .seconds(9))
-        #expect(harness.owner.fencedUntil(Sample.ledger) == harness.now + Self.fencingDelay)
+        #expect(harness.owner.fencingDelayEnd(of: Sample.ledger) == harness.now + Self.fencingDelay)
         harness.install(view: 4, term: 2)
-        #expect(harness.owner.fencedUntil(Sample.ledger) == nil)
+        #expect(harness.owner.fencingDelayEnd(of: Sample.ledger) == nil)
         harness.install(view: 5, term: 2, fencedUntil: harness.now + .seconds(9))
-        #expect(harness.owner.fencedUntil(Sample.ledger) == nil)
+        #expect(harness.owner.fencingDelayEnd(of: Sample.ledger) == nil)
         #expect(harness.runTurn().starts.count == 4)
     }
 
@@ -334,7 +336,7 @@ import Testing
                 LedgerRole(
                     ledger: LedgerID(2), term: Term(2), backups: [], isHome: false,
                     fencedUntil: harness.now + Self.fencingDelay),
-            ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, copies: { _ in copy },
+            ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, takeReplica: { _ in copy },
             into: &harness.effects)
         harness.owner.continueRecoveryScan(at: harness.now)
         #expect(harness.owner.fencedTaskCount == Limits.tasksPerStep, "no step visits more tasks")

@@ -140,7 +140,7 @@ import Testing
         #expect(!isAdopted, "the offering node retries")
         harness.finishRecoveryScan()
         harness.owner.performMaintenance(
-            candidates: [], copies: 1, at: harness.now, isLinked: { _ in true }, into: &harness.effects)
+            replicaCandidates: [], targetCopyCount: 1, at: harness.now, isLinked: { _ in true }, into: &harness.effects)
         #expect(harness.status(ids[1]) == .completed)
     }
 }

@@ -18,7 +18,7 @@ import Testing
 
     @Test func arrivalsInUnmeteredQueuesAreStillCounted() {
         var meters = OwnerMeters()
-        for queue in 0...Limits.meteredQueues { meters.recordArrival(in: "\(queue)", at: .zero) }
+        for queue in 0...Limits.meteredQueues { meters.recordArrival(inQueue: "\(queue)", at: .zero) }
         #expect(meters.queues.count == Limits.meteredQueues)
         #expect(meters.counters.accepted == UInt64(Limits.meteredQueues + 1))
     }

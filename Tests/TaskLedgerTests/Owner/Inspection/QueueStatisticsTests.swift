@@ -46,7 +46,7 @@ import Testing
         #expect(abs(longest.secondsValue - 2) < 0.13)
         let middle = try #require(statistics.waits.quantile(0.5))
         #expect(abs(middle.secondsValue - 1) < 0.07)
-        #expect(harness.owner.statistics(of: "other", at: harness.now) == nil)
+        #expect(harness.owner.statistics(ofQueue: "other", at: harness.now) == nil)
         #expect(harness.owner.oldestReadyTaskAge(inQueue: "mail", at: harness.now) == nil)
     }
 
@@ -57,10 +57,10 @@ import Testing
         spec.queue = "mail"
         _ = try harness.submit(spec)
         let attempt = try #require(harness.grantToThief().first).attempt
-        #expect(harness.owner.statistics(of: "mail", at: harness.now)?.waits.total == 0)
+        #expect(harness.owner.statistics(ofQueue: "mail", at: harness.now)?.waits.total == 0)
         harness.now += .milliseconds(700)
-        harness.owner.handleAttemptsStarted([attempt], at: harness.now, timestamp: Sample.timestamp)
-        harness.owner.handleAttemptsStarted([attempt], at: harness.now + .seconds(9), timestamp: Sample.timestamp)
+        harness.owner.recordAttemptsStarted([attempt], at: harness.now, timestamp: Sample.timestamp)
+        harness.owner.recordAttemptsStarted([attempt], at: harness.now + .seconds(9), timestamp: Sample.timestamp)
         let waits = try #require(harness.statistics(of: "mail", at: harness.now)).waits
         #expect(waits.total == 1)
         #expect(abs(try #require(waits.quantile(0.5)).secondsValue - 0.7) < 0.05)
@@ -74,9 +74,9 @@ import Testing
         _ = try harness.submit(spec)
         #expect(harness.runTurn().starts.isEmpty)
         harness.now += .milliseconds(500)
-        #expect(harness.owner.longestWait(at: harness.now) == .milliseconds(500))
+        #expect(harness.owner.longestReadyTaskWait(at: harness.now) == .milliseconds(500))
         harness.owner.setQueueRules(["mail": QueueRules(isPaused: true)])
-        #expect(harness.owner.longestWait(at: harness.now) == .zero)
+        #expect(harness.owner.longestReadyTaskWait(at: harness.now) == .zero)
     }
 
     @Test func meteredQueuesAreLimitedAndIdleMetersAreEvicted() throws {
@@ -88,10 +88,10 @@ import Testing
         }
         for number in 0...Limits.meteredQueues { try submit(number) }
         #expect(harness.owner.meters.queues.count == Limits.meteredQueues)
-        #expect(harness.owner.statistics(of: "q\(Limits.meteredQueues)", at: harness.now) == nil)
+        #expect(harness.owner.statistics(ofQueue: "q\(Limits.meteredQueues)", at: harness.now) == nil)
         harness.now += Limits.statsWindow * 2
         try submit(5000)
-        #expect(harness.owner.statistics(of: "q5000", at: harness.now)?.arrivals == 1)
+        #expect(harness.owner.statistics(ofQueue: "q5000", at: harness.now)?.arrivals == 1)
         #expect(harness.owner.meters.queues.count == 1)
     }
 }

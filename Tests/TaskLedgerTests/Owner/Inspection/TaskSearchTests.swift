@@ -28,7 +28,8 @@ import Testing
             roles: ledgers.map { LedgerRole(ledger: $0, term: Term(2), backups: [], isHome: $0 == ledgers[0]) },
             members: [Sample.me], removedHolderDeadline: { _ in nil }, formerHolderDeadline: { _ in nil },
             at: harness.now,
-            timestamp: Sample.timestamp, copies: { [copies] id in copies[Int(id.rawValue) - 1] }, into: &harness.effects
+            timestamp: Sample.timestamp, takeReplica: { [copies] id in copies[Int(id.rawValue) - 1] },
+            into: &harness.effects
         )
         return harness
     }
@@ -80,7 +81,7 @@ import Testing
 
     @Test func firstIDAtATimestampSortsBeforeAllIDsCreatedThen() throws {
         var generator = TaskIDGenerator(seed: 1)
-        let id = generator.next(for: LedgerID(1), microseconds: 1_800_000_000_123_456)
+        let id = generator.nextID(for: LedgerID(1), microsecondsSinceEpoch: 1_800_000_000_123_456)
         #expect(TaskID(firstAt: id.createdAt) <= id)
         #expect(TaskID(firstAt: Timestamp(milliseconds: id.createdAt.milliseconds + 1)) > id)
         #expect(TaskID(firstAt: Timestamp(milliseconds: -1)) == TaskID(high: 0, low: 0))
@@ -156,7 +157,7 @@ import Testing
         -> DeadLetterGroups
     {
         var scan = DeadLetterGroupScan()
-        while !scan.isComplete { harness.owner.inspector.groupDeadLetters(&scan, where: matches) }
+        while !scan.isComplete { harness.owner.inspector.advanceDeadLetterGroupScan(&scan, where: matches) }
         return scan.groups
     }
 

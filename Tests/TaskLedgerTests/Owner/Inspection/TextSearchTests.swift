@@ -20,7 +20,9 @@ import Testing
             metadata: [.init(key: "customer", value: "7"), .init(key: "name", value: "Frau Müller")],
             orderingKey: "the-lane")
         #expect(TextSearch(text).matches(try Self.makeRecord(spec)) == isFound)
-        #expect(TextSearch(text).matches(try Self.makeRecord(spec), andPayload: true) == (isFound || text == "secret"))
+        #expect(
+            TextSearch(text).matches(try Self.makeRecord(spec), includingPayload: true) == (isFound || text == "secret")
+        )
     }
 
     @Test func searchAgreesWithACaseInsensitiveSubstringCheck() {

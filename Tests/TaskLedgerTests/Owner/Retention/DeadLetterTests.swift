@@ -25,7 +25,8 @@ import Testing
         var progress = TaskOwner.BulkChangeProgress()
         while !progress.isComplete {
             harness.owner.retryOrPurgeDeadLetters(
-                &progress, isPurge: isPurge, at: harness.now, timestamp: Sample.timestamp, request: { 4 }
+                progress: &progress, isPurge: isPurge, at: harness.now, timestamp: Sample.timestamp,
+                makeRequestID: { 4 }
             ) {
                 type == nil || $0.spec.type == type
             }
@@ -159,7 +160,7 @@ import Testing
         let harness = OwnerHarness(slots: 1)
         let id = try #require(try Self.makeDeadLetters(harness, 1).first)
         harness.markOutcomeStored(id)
-        harness.owner.rewriteOutcomes()
+        harness.owner.queueOutcomesForRegistryRewrite()
         harness.commitPendingEntries()
         let isReported = harness.effects.contains { if case .ended(let record) = $0 { record.id == id } else { false } }
         #expect(isReported)

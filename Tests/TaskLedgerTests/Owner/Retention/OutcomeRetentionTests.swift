@@ -62,7 +62,7 @@ import Testing
     @Test func retainedWorkflowStepsAreRewrittenToTheRegistry() throws {
         let (harness, last) = try Self.makeHarness()
         let before = harness.node.owner.unwrittenCount
-        harness.node.owner.rewriteOutcomes()
+        harness.node.owner.queueOutcomesForRegistryRewrite()
         #expect(harness.node.owner.unwrittenCount == before + 4)
         #expect(harness.node.owner.firstInvariantViolation() == nil)
         harness.node.commitPendingEntries()

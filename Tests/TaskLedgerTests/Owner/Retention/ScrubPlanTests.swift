@@ -38,11 +38,11 @@ import Testing
         let all = (1...2).map(Self.resultID)
         let suspect = Self.resultID(9)
         var plan = ScrubPlan(every: .seconds(240), at: .zero)
-        plan.markSuspect(suspect)
-        plan.markSuspect(suspect)
+        plan.markPossiblyCorrupt(suspect)
+        plan.markPossiblyCorrupt(suspect)
         #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == suspect)
         #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == all[0])
-        plan.markSuspect(all[1])
+        plan.markPossiblyCorrupt(all[1])
         #expect(plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == all[1])
         #expect(
             plan.nextResultToVerify(at: Self.instant(seconds: 10)) { all } == all[1],
@@ -52,7 +52,7 @@ import Testing
 
     @Test func suspectResultsAreLimitedInNumber() {
         var plan = ScrubPlan(every: .seconds(240), at: .zero)
-        for number in 1...UInt64(Limits.suspectResults + 5) { plan.markSuspect(Self.resultID(number)) }
+        for number in 1...UInt64(Limits.suspectResults + 5) { plan.markPossiblyCorrupt(Self.resultID(number)) }
         var count = 0
         while plan.nextResultToVerify(at: .zero, among: { [] }) != nil { count += 1 }
         #expect(count == Limits.suspectResults)

@@ -15,11 +15,11 @@ import Testing
         let harness = OwnerHarness(slots: 1, maxQueuedBytes: 10_000)
         let small = Self.makeSpec(bytes: 10)
         let large = Self.makeSpec(bytes: 8_000)
-        #expect(harness.owner.countWithinCapacity([large, small, large]) == 2)
+        #expect(harness.owner.prefixLengthWithinCapacity(of: [large, small, large]) == 2)
         let ids = try harness.submit(large, small)
         #expect(harness.owner.usedCapacityBytes == 2 * 400 + large.cost + small.cost)
-        #expect(harness.owner.countWithinCapacity([large]) == 0)
-        #expect(harness.owner.countWithinCapacity([small, large]) == 1)
+        #expect(harness.owner.prefixLengthWithinCapacity(of: [large]) == 0)
+        #expect(harness.owner.prefixLengthWithinCapacity(of: [small, large]) == 1)
         #expect(throws: OwnerRejection.full) { try harness.submit(small, large) }
         #expect(harness.owner.unfinishedCount == 2, "all or none")
 
@@ -27,7 +27,7 @@ import Testing
         for id in ids { _ = harness.cancel(id) }
         #expect(harness.owner.unfinishedCount == 0)
         #expect(harness.owner.usedCapacityBytes == 0, "the outcomes are within their own bound")
-        #expect(harness.owner.countWithinCapacity([large]) == 1)
+        #expect(harness.owner.prefixLengthWithinCapacity(of: [large]) == 1)
     }
 
     @Test func retryAfterIsDerivedFromTheDrainRate() throws {
@@ -36,9 +36,9 @@ import Testing
         #expect(harness.owner.secondsUntilCapacity(for: [spec]) == 1, "there is capacity")
         _ = try harness.submit(spec, spec, spec)
         #expect(harness.owner.secondsUntilCapacity(for: [spec]) == 1, "nothing is known yet")
-        harness.owner.sampleDrainRate(at: harness.now)
+        harness.owner.sampleTaskFinishRate(at: harness.now)
         harness.now = harness.now + .seconds(8)
-        harness.owner.sampleDrainRate(at: harness.now)
+        harness.owner.sampleTaskFinishRate(at: harness.now)
         #expect(harness.owner.secondsUntilCapacity(for: [spec]) == Limits.retryAfterSeconds, "no task finishes")
         harness.now = harness.now + .seconds(8)
         // Two tasks finish within the 16 seconds that the window covers.
@@ -48,7 +48,7 @@ import Testing
             harness.reportOutcome(start.attempt, .completed([]))
             harness.commitPendingEntries()
         }
-        harness.owner.sampleDrainRate(at: harness.now)
+        harness.owner.sampleTaskFinishRate(at: harness.now)
         _ = try harness.submit(spec, spec)
         #expect(harness.owner.secondsUntilCapacity(for: [spec]) == 8)
     }
@@ -56,10 +56,10 @@ import Testing
     @Test(arguments: [(0, 1, 60), (1, 10, 10), (5, 1, 1), (0.5, 4, 8), (0.01, 9, 60)])
     func timeToDrainIsRoundedUpAndClamped(rate: Double, count: Double, seconds: Int) {
         var drain = DrainRate()
-        #expect(drain.secondsToDrain(count) == 1)
+        #expect(drain.estimatedSecondsToFinish(taskCount: count) == 1)
         drain.addSample(finishedCount: 0, at: .zero)
         drain.addSample(finishedCount: UInt64(rate * 1000), at: .zero + .seconds(1000))
-        #expect(drain.secondsToDrain(count) == seconds)
+        #expect(drain.estimatedSecondsToFinish(taskCount: count) == seconds)
     }
 
     @Test func drainRateIgnoresSamplesOutsideItsWindow() {

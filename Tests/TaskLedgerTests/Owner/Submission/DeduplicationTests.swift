@@ -21,7 +21,7 @@ import Testing
             spec.payload = Array((unique.onRepeat == .append ? "[\(payload)]" : payload).utf8)
             spec.unique = unique
             let decisions = try node.owner.submit(
-                [spec], ids: [Sample.task(id ?? sent)], isResend: [id != nil], home: Sample.ledger, request: 1,
+                [spec], ids: [Sample.task(id ?? sent)], isResend: [id != nil], homeLedger: Sample.ledger, requestID: 1,
                 at: node.now)
             #expect(node.owner.firstInvariantViolation() == nil)
             return decisions[0]
@@ -110,7 +110,7 @@ import Testing
         _ = try home.submit("1", unique)
         #expect(try home.submit("2", unique, key: "key") == .coalesced(first))
         let successor = Home()
-        successor.node.adopt(try #require(home.node.copy(of: Sample.ledger)?.entries(after: 0)))
+        successor.node.adopt(try #require(home.node.copy(of: Sample.ledger)?.entries(afterSequence: 0)))
         #expect(try successor.submit("2", unique, key: "key", as: 2) == .accepted(second))
     }
 

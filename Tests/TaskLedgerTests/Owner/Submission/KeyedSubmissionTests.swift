@@ -129,7 +129,8 @@ import Testing
         #expect(throws: KeyedRejection.notHome) { try harness.submitKeyed(spec, id: Sample.task(1)) }
         #expect(throws: KeyedRejection.notHome) {
             try harness.owner.submit(
-                [spec], ids: [Sample.task(1)], isResend: [false], home: LedgerID(9), request: 1, at: harness.now)
+                [spec], ids: [Sample.task(1)], isResend: [false], homeLedger: LedgerID(9), requestID: 1, at: harness.now
+            )
         }
         #expect(harness.owner.unfinishedCount == 0)
     }
@@ -191,7 +192,8 @@ import Testing
         func submit(_ harness: OwnerHarness, _ root: UInt64, body: UInt64 = 1) throws -> [KeyedDecision] {
             let (specs, ids) = makeWorkflowSpecs(root, body: body)
             return try harness.owner.submit(
-                specs, ids: ids, isResend: [false, false, false], home: Sample.ledger, request: 1, at: harness.now)
+                specs, ids: ids, isResend: [false, false, false], homeLedger: Sample.ledger, requestID: 1,
+                at: harness.now)
         }
         let harness = Self.makeHarness()
         #expect(try submit(harness, 10) == [.accepted(Sample.task(10))])
@@ -251,6 +253,6 @@ import Testing
 
 extension OwnerHarness {
     func submitKeyed(_ spec: TaskSpec, id: TaskID, isResend: Bool = false) throws -> [KeyedDecision] {
-        try owner.submit([spec], ids: [id], isResend: [isResend], home: Sample.ledger, request: 1, at: now)
+        try owner.submit([spec], ids: [id], isResend: [isResend], homeLedger: Sample.ledger, requestID: 1, at: now)
     }
 }

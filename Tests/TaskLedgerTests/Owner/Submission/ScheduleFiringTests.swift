@@ -15,27 +15,29 @@ import Testing
     private static func fire(
         _ harness: OwnerHarness, _ firing: Firing, _ number: UInt64, _ overlap: OverlapPolicy = .queue
     ) throws -> FiringDecision {
-        let spec = spec.makeSpec(forFiring: firing, delay: 0)
-        return try harness.owner.fire(
-            spec, id: Sample.task(number), overlap: overlap, home: Sample.ledger, request: number, at: harness.now,
+        let spec = spec.makeSpec(forFiring: firing, delayMilliseconds: 0)
+        return try harness.owner.fireSchedule(
+            taskSpec: spec, taskID: Sample.task(number), overlapPolicy: overlap, homeLedger: Sample.ledger,
+            requestID: number, at: harness.now,
             timestamp: Sample.timestamp, into: &harness.effects)
     }
 
     @Test func firingIsEncodedInReservedKeys() throws {
         let firing = Firing(schedule: "a.b-c", version: .max, time: Timestamp(milliseconds: 1_700_000_000_123))
-        let task = Self.spec.makeSpec(forFiring: firing, delay: 500)
+        let task = Self.spec.makeSpec(forFiring: firing, delayMilliseconds: 500)
         #expect(task.firing == firing)
         #expect(task.delay == 500 && task.idempotency?.window == Limits.firingKeyMilliseconds)
         #expect(TaskSpec.isReserved(key: try #require(task.orderingKey)))
         #expect(TaskSpec.isReserved(key: try #require(task.idempotency?.key)))
         #expect(Self.spec.firing == nil)
         #expect(KeyedSubmissionTests.makeSpec(key: "3/5", order: "schedule/a").firing == nil)
-        let later = Self.spec.makeSpec(forFiring: Self.makeFiring(1), delay: 0)
-        #expect(later.homeShard == Self.spec.makeSpec(forFiring: Self.makeFiring(2), delay: 0).homeShard)
+        let later = Self.spec.makeSpec(forFiring: Self.makeFiring(1), delayMilliseconds: 0)
+        #expect(later.homeShard == Self.spec.makeSpec(forFiring: Self.makeFiring(2), delayMilliseconds: 0).homeShard)
         var expiring = Self.spec
         expiring.expiry = 1000
         #expect(
-            expiring.makeSpec(forFiring: firing, delay: 500).expiry == 1500, "the delay does not shorten the expiry")
+            expiring.makeSpec(forFiring: firing, delayMilliseconds: 500).expiry == 1500,
+            "the delay does not shorten the expiry")
     }
 
     @Test func eachFiringTimeAndVersionCreatesOneTask() throws {
@@ -50,7 +52,9 @@ import Testing
     @Test func lastFiringIsTheLatestTimeForEachVersion() throws {
         let harness = KeyedSubmissionTests.makeHarness()
         func lastFiringSecond(_ version: UInt64) -> Int64? {
-            harness.owner.lastFiring(of: "nightly", version: version, in: Sample.ledger).map { $0.milliseconds / 1000 }
+            harness.owner.lastFiring(ofSchedule: "nightly", version: version, in: Sample.ledger).map {
+                $0.milliseconds / 1000
+            }
         }
         #expect(lastFiringSecond(3) == nil)
         _ = try Self.fire(harness, Self.makeFiring(5), 1)
@@ -71,7 +75,7 @@ import Testing
         for (decided, adopts) in [(Int64(1), true), (3, false)] {
             let harness = KeyedSubmissionTests.makeHarness()
             _ = try Self.fire(harness, Self.makeFiring(decided), 1)
-            let spec = Self.spec.makeSpec(forFiring: Self.makeFiring(2), delay: 0)
+            let spec = Self.spec.makeSpec(forFiring: Self.makeFiring(2), delayMilliseconds: 0)
             harness.owner.adoptDivergedEntries(
                 [LedgerEntry(position: Sample.position(1, 9), event: .accepted(Sample.acceptance(7, spec)))],
                 into: Sample.ledger, at: harness.now, effects: &harness.effects)
@@ -124,7 +128,7 @@ import Testing
         let harness = KeyedSubmissionTests.makeHarness()
         harness.install(view: 3, shards: [])
         #expect(throws: KeyedRejection.notHome) { try Self.fire(harness, Self.makeFiring(1), 1) }
-        let shard = try #require(Self.spec.makeSpec(forFiring: Self.makeFiring(1), delay: 0).homeShard)
+        let shard = try #require(Self.spec.makeSpec(forFiring: Self.makeFiring(1), delayMilliseconds: 0).homeShard)
         harness.install(
             view: 4, shards: KeyedSubmissionTests.allShards, moves: [ShardMove(shard: shard, to: LedgerID(9))])
         #expect(throws: KeyedRejection.moving) { try Self.fire(harness, Self.makeFiring(1), 1) }

@@ -47,9 +47,9 @@ import Testing
             return spec
         }
         if let join { specs[specs.count - 1].join = join }
-        let ids = harness.node.owner.makeIDs(for: Sample.ledger, count: specs.count, microseconds: 2)
+        let ids = harness.node.owner.makeTaskIDs(for: Sample.ledger, count: specs.count, microsecondsSinceEpoch: 2)
         return harness.node.owner.extendWorkflow(
-            harness.root, specs, ids: ids, request: 2, at: harness.node.now, timestamp: Sample.timestamp)
+            harness.root, withSteps: specs, ids: ids, requestID: 2, at: harness.node.now, timestamp: Sample.timestamp)
     }
 
     @Test(arguments: [false, true]) func workflowRetryRerunsCompensatedSteps(failsOver: Bool) throws {
@@ -118,7 +118,7 @@ import Testing
             for start in starts.values { try harness.complete(start) }
         }
         let sum = try #require(harness.node.workflowRecords(harness.root)?.first { $0.spec.join != nil })
-        let page = harness.node.owner.pagedParents(of: sum.id, after: nil)
+        let page = harness.node.owner.parentPage(of: sum.id, after: nil)
         #expect(seen == 21 && page?.next == nil)
         #expect(page?.parents.map(\.ref) == (0..<20).map { "g\($0)" })
         #expect(page?.parents.allSatisfy { $0.outcome?.result == [0x31] } == true)
@@ -155,7 +155,7 @@ import Testing
         harness.node.fireDueTimers()
         let sum = try #require(harness.startReadySteps()["sum"])
         #expect(
-            harness.node.owner.pagedParents(of: sum.id, after: nil)?.parents.map(\.outcome?.end) == [.completed, nil])
+            harness.node.owner.parentPage(of: sum.id, after: nil)?.parents.map(\.outcome?.end) == [.completed, nil])
     }
 
     @Test func largeGroupOfALostLedgerIsAdoptedInBatches() throws {
@@ -168,15 +168,18 @@ import Testing
         successor.node = OwnerHarness(slots: 8)
         var orphan = OrphanedCopy()
         var items: [OrphanedCopy.Item] = []
-        while !orphan.isDone { items += orphan.nextItems(of: copy, tasks: 1000, at: Sample.timestamp) }
+        while !orphan.isDone {
+            items += orphan.nextItemsToOffer(from: copy, scanningAtMost: 1000, at: Sample.timestamp)
+        }
         #expect(items.count > 3)
         for item in items {
             let tail = item.events.map { LedgerEntry(position: copy.last, event: $0) }
             successor.node.owner.adoptDivergedEntries(
-                tail, into: Sample.ledger, from: (LedgerID(77), Sample.timestamp), at: successor.node.now,
+                tail, into: Sample.ledger, orphanOrigin: (LedgerID(77), Sample.timestamp), at: successor.node.now,
                 effects: &successor.node.effects)
             successor.node.commitPendingEntries()
-            successor.node.owner.advanceWorkflows(at: successor.node.now, timestamp: Sample.timestamp, microseconds: 3)
+            successor.node.owner.advanceWorkflows(
+                at: successor.node.now, timestamp: Sample.timestamp, microsecondsSince1970: 3)
         }
         let ran = try runUntilIdle(successor)
         #expect(ran.count + done.count == 602 && ran.last == "sum" && successor.node.status(harness.root) == .completed)

@@ -22,7 +22,7 @@ struct WorkflowTests {
             hasRegistry: Bool = true, tasksPerStep: Int = Limits.tasksPerStep
         ) throws {
             node = OwnerHarness(slots: 8, hasRegistry: hasRegistry, tasksPerStep: tasksPerStep)
-            let ids = node.owner.makeIDs(for: Sample.ledger, count: steps.count + 1, microseconds: 1)
+            let ids = node.owner.makeTaskIDs(for: Sample.ledger, count: steps.count + 1, microsecondsSinceEpoch: 1)
             root = ids[0]
             var specs = [TaskSpec(type: "workflow", resultTTL: 7 * 86_400_000)]
             specs[0].workflow = WorkflowPart(workflow: root, ref: "", role: .root(plan))
@@ -37,7 +37,7 @@ struct WorkflowTests {
                     compensation: step.2 ? FollowUp(type: "undo-" + step.0) : nil)
                 specs.append(spec)
             }
-            _ = try node.owner.submit(specs, ids: ids, request: 1, at: node.now, microseconds: 1)
+            _ = try node.owner.submit(specs, ids: ids, requestID: 1, at: node.now, microsecondsSinceEpoch: 1)
         }
 
         /// Runs enough turns for the workflow to become idle, and returns the assignments that started.
@@ -45,7 +45,8 @@ struct WorkflowTests {
             var started: [Assignment] = []
             for _ in 0..<20 {
                 _ = node.owner.takeParentsToPoll(at: node.now, timestamp: Sample.timestamp)
-                node.owner.advanceWorkflows(at: node.now, timestamp: Sample.timestamp, microseconds: microseconds)
+                node.owner.advanceWorkflows(
+                    at: node.now, timestamp: Sample.timestamp, microsecondsSince1970: microseconds)
                 node.owner.setFreeSlots(8)
                 started += node.runTurn().starts
             }
@@ -205,7 +206,7 @@ struct WorkflowTests {
         try harness.complete(harness.startReadySteps()["a"])
         let running = harness.startReadySteps()
         let decision = harness.node.owner.cancel(
-            harness.root, request: 9, timestamp: Sample.timestamp, into: &harness.node.effects)
+            harness.root, requestID: 9, timestamp: Sample.timestamp, into: &harness.node.effects)
         #expect(decision == .requested)
         #expect(harness.startReadySteps().isEmpty)
         #expect(harness.status("c") == .cancelled)
@@ -226,7 +227,7 @@ struct WorkflowTests {
         var copy = try #require(harness.node.copy(of: Sample.ledger))
         for term in UInt64(2)...4 {
             let other = OwnerHarness(slots: 8)
-            other.owner.stepDown(Sample.ledger, into: &other.effects)
+            other.owner.stepDown(asPrimaryOf: Sample.ledger, into: &other.effects)
             other.install(view: term, term: term, copy: copy)
             harness.node = other
             harness.microseconds = term * 1_000_000
@@ -268,11 +269,11 @@ struct WorkflowTests {
         try harness.complete(harness.startReadySteps()["a"])
         let ended = try #require(harness.node.task(a))
         _ = harness.runUntilIdle()
-        harness.node.owner.handleOutcomeStored(a, under: ended.resultToken)
+        harness.node.owner.markOutcomeStoredInRegistry(of: a, token: ended.resultToken)
         #expect(harness.node.owner.task(a) != nil)
         let root = try #require(harness.node.task(harness.root))
         #expect(root.status == .completed)
-        harness.node.owner.handleOutcomeStored(harness.root, under: root.resultToken)
+        harness.node.owner.markOutcomeStoredInRegistry(of: harness.root, token: root.resultToken)
         _ = harness.runUntilIdle()
         #expect(harness.node.owner.task(a) == nil)
         #expect(harness.node.owner.task(harness.root) == nil)
@@ -287,10 +288,10 @@ struct WorkflowTests {
             return spec
         }
         func addSteps(_ refs: String...) -> ExtensionDecision {
-            let ids = harness.node.owner.makeIDs(for: Sample.ledger, count: refs.count, microseconds: 1)
+            let ids = harness.node.owner.makeTaskIDs(for: Sample.ledger, count: refs.count, microsecondsSinceEpoch: 1)
             for (ref, id) in zip(refs, ids) where harness.refs[ref] == nil { harness.refs[ref] = id }
             return harness.node.owner.extendWorkflow(
-                harness.root, refs.map(makeSpec), ids: ids, request: 3, at: harness.node.now,
+                harness.root, withSteps: refs.map(makeSpec), ids: ids, requestID: 3, at: harness.node.now,
                 timestamp: Sample.timestamp)
         }
         #expect(addSteps("b", "c") == .done)
@@ -311,7 +312,7 @@ struct WorkflowTests {
         #expect(addSteps("f") == .closed)
         #expect(
             harness.node.owner.extendWorkflow(
-                Sample.task(7), [], ids: [], request: 4, at: .zero, timestamp: Sample.timestamp)
+                Sample.task(7), withSteps: [], ids: [], requestID: 4, at: .zero, timestamp: Sample.timestamp)
                 == .unknown)
     }
 
@@ -322,7 +323,7 @@ struct WorkflowTests {
         let starts = harness.startReadySteps()
         func addNoSteps() -> ExtensionDecision {
             harness.node.owner.extendWorkflow(
-                harness.root, [], ids: [], request: 9, at: harness.node.now, timestamp: Sample.timestamp)
+                harness.root, withSteps: [], ids: [], requestID: 9, at: harness.node.now, timestamp: Sample.timestamp)
         }
         func isConfirmed() -> Bool {
             harness.node.runTurn().others.contains { if case .accepted(request: 9) = $0 { true } else { false } }
@@ -351,7 +352,7 @@ struct WorkflowTests {
         let step = try #require(harness.refs["a"])
         for id in [harness.root, step] {
             let decision = harness.node.owner.applyChange(
-                .retry, for: id, request: 5, at: harness.node.now, timestamp: Sample.timestamp)
+                .retry, for: id, requestID: 5, at: harness.node.now, timestamp: Sample.timestamp)
             #expect(decision == .inWorkflow)
         }
     }

@@ -33,7 +33,7 @@ struct BackupCommand: AsyncParsableCommand {
     func run() async throws {
         var nodes = RetryingClient(try options.cluster.makeClient())
         var usesStandardOutput = false
-        let end = try await BackupDestination.write(to: file ?? "-") { output in
+        let end = try await BackupDestination.withOutputHandle(forPath: file ?? "-") { output in
             usesStandardOutput = output.fileDescriptor == STDOUT_FILENO
             return try await downloadBackup(from: &nodes, to: output)
         }
@@ -51,7 +51,8 @@ struct BackupCommand: AsyncParsableCommand {
             "tasks": tasks, "workflows": workflows, "keys": keys, "settings": settings, "missing_results": missing,
         ]
         let summary = JSONWriter.encodedBytes(of: counts)
-        // The summary must not end up inside the backup.
+        // If the backup goes to standard output, print the summary to standard error, so that it does not become part
+        // of the backup.
         if usesStandardOutput {
             printToStandardError(String(decoding: summary, as: UTF8.self))
         } else {

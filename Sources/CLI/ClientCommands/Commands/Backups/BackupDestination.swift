@@ -16,22 +16,24 @@ enum BackupDestination {
     /// Calls `body` with a handle that writes to the destination.
     ///
     /// - Parameter path: The file to write, or `-` for standard output.
-    static func write<Value>(to path: String, _ body: (FileHandle) async throws -> Value) async throws -> Value {
+    static func withOutputHandle<Value>(forPath path: String, _ body: (FileHandle) async throws -> Value) async throws
+        -> Value
+    {
         var (file, output) = (stat(), stat())
         guard path != "-" else { return try await body(rawOutput) }
         guard stat(path, &file) == 0 else {
-            guard errno == ENOENT else { throw writeError(path) }
-            return try await replaceAtomically(path, body)
+            guard errno == ENOENT else { throw cannotWriteError(path: path) }
+            return try await replaceFileAtomically(at: path, writingWith: body)
         }
         // The path refers to standard output, for example `/dev/stdout`, which may be redirected to a file.
         if fstat(rawOutput.fileDescriptor, &output) == 0, (file.st_dev, file.st_ino) == (output.st_dev, output.st_ino) {
             return try await body(rawOutput)
         }
         switch file.st_mode & S_IFMT {
-        case S_IFREG: return try await replaceAtomically(path, body)
+        case S_IFREG: return try await replaceFileAtomically(at: path, writingWith: body)
         case S_IFIFO, S_IFCHR:
             let descriptor = open(path, O_WRONLY | O_CLOEXEC | O_NOCTTY)
-            guard descriptor >= 0 else { throw writeError(path) }
+            guard descriptor >= 0 else { throw cannotWriteError(path: path) }
             defer { close(descriptor) }
             return try await body(FileHandle(fileDescriptor: descriptor, closeOnDealloc: false))
         default:
@@ -39,21 +41,23 @@ enum BackupDestination {
         }
     }
 
-    private static func replaceAtomically<Value>(_ path: String, _ body: (FileHandle) async throws -> Value)
+    private static func replaceFileAtomically<Value>(
+        at path: String, writingWith body: (FileHandle) async throws -> Value
+    )
         async throws -> Value
     {
         let target = resolveSymbolicLinks(path)
         let temporary = "\(target).\(getpid()).tmp"
-        removeFileOnSignal(temporary)
+        removeFileOnFatalSignal(at: temporary)
         let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw writeError(target) }
+        guard descriptor >= 0 else { throw cannotWriteError(path: target) }
         defer { unlink(temporary) }
         let value = try await body(FileHandle(fileDescriptor: descriptor, closeOnDealloc: false))
         guard fsync(descriptor) == 0, close(descriptor) == 0, rename(temporary, target) == 0 else {
-            throw writeError(target)
+            throw cannotWriteError(path: target)
         }
         do throws(SystemError) {
-            try DurableFile.syncDirectory(of: target)
+            try DurableFile.syncParentDirectory(of: target)
         } catch {
             printWarning(
                 "\(path) was written, but could be lost in a power failure because its directory was not synced: \(error)"
@@ -66,14 +70,14 @@ enum BackupDestination {
     private static func resolveSymbolicLinks(_ path: String) -> String {
         var path = path
         for _ in 0..<maxLinks {
-            // Dropped: the error means that the path is not a link.
+            // Dropped: the error from reading the link, which means that the path is not a symbolic link.
             guard let target = try? FileManager.default.destinationOfSymbolicLink(atPath: path) else { break }
             path = target.hasPrefix("/") ? target : (path.lastIndex(of: "/").map { String(path[...$0]) } ?? "") + target
         }
         return path
     }
 
-    private static func removeFileOnSignal(_ path: String) {
+    private static func removeFileOnFatalSignal(at path: String) {
         temporaryPath = strdup(path)
         for number in fatalSignals {
             let previous = signal(number) { number in
@@ -86,7 +90,7 @@ enum BackupDestination {
         }
     }
 
-    private static func writeError(_ path: String) -> CommandFailure {
+    private static func cannotWriteError(path: String) -> CommandFailure {
         CommandFailure("cannot write \(path): \(String(cString: strerror(errno)))")
     }
 }

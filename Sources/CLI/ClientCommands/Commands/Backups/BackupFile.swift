@@ -13,7 +13,7 @@ struct BackupFile {
         var workflows: Int?
         var missingResults: Int?
         var crc32: UInt32?
-        /// The cluster name. Only the header line has this field and `startedAt`.
+        /// The name of the cluster that was backed up. Nil on every line except the header, as is `startedAt`.
         var cluster: String?
         var startedAt: String?
     }
@@ -21,7 +21,7 @@ struct BackupFile {
     let path: String
     private let bytes: Data
 
-    /// The maximum size of one import request, unless a single line is longer.
+    /// The maximum size of one import request, in bytes. A single line that is longer is sent in a request of its own.
     private static let maxPartBytes = 1 << 20
 
     /// Opens the file, and undoes the changes that editors and transfers make to text files: a byte order mark, UTF-16,
@@ -75,7 +75,7 @@ struct BackupFile {
         var line = 1
         for part in parts {
             if let (offset, reason) = BackupText.syntaxError(in: part) {
-                return TextFile.syntaxErrorMessage(reason, at: offset, in: part, of: path, firstLine: line)
+                return TextFile.syntaxErrorMessage(reason, atOffset: offset, in: part, path: path, firstLine: line)
             }
             line += BackupText.lineCount(of: part)
         }
@@ -87,21 +87,21 @@ struct BackupFile {
     ///
     /// - Returns: The end line.
     @discardableResult func verifyIntegrity() throws(CommandFailure) -> ControlLine {
-        func invalidBackupError(_ reason: String) -> CommandFailure {
+        func invalidBackupError(reason: String) -> CommandFailure {
             CommandFailure("\(path) \(reason); nothing was changed" + (syntaxError.map { "\n\($0)" } ?? ""))
         }
         var checksum = BackupChecksum()
         var last: [UInt8] = []
         for part in parts {
-            checksum.update(last[...])
+            checksum.addBytes(last[...])
             last = part
         }
         guard let end = ControlLine(lastLineOf: last[...]), end.kind == "end" else {
-            throw invalidBackupError("is truncated or is not an Apus backup")
+            throw invalidBackupError(reason: "is truncated or is not an Apus backup")
         }
-        checksum.update(last[..<ControlLine.startOfLastLine(in: last[...])])
+        checksum.addBytes(last[..<ControlLine.startOfLastLine(in: last[...])])
         guard checksum.value == end.crc32 else {
-            throw invalidBackupError("is damaged or was edited (checksum mismatch)")
+            throw invalidBackupError(reason: "is damaged or was edited (checksum mismatch)")
         }
         return end
     }
@@ -115,7 +115,7 @@ extension BackupFile.ControlLine {
     init?(lastLineOf lines: ArraySlice<UInt8>) {
         let decoder = JSONDecoder()
         decoder.keyDecodingStrategy = .convertFromSnakeCase
-        // Dropped: the caller reports that the data is not a backup.
+        // Dropped: the decoding error, because the caller reports nil as "not a backup".
         guard let line = try? decoder.decode(Self.self, from: Data(lines[Self.startOfLastLine(in: lines)...])) else {
             return nil
         }

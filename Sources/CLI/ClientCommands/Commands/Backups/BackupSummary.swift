@@ -22,7 +22,7 @@ struct BackupSummary: Encodable {
         var (contents, line) = (BackupContents(), 1)
         for part in file.parts {
             do {
-                try decoder.decodeAndCount(part, firstLine: line, to: &contents)
+                try decoder.decodeAndCount(part, firstLineNumber: line, addingTo: &contents)
             } catch {
                 guard case .invalid(let location, let reason) = error else {
                     throw CommandFailure("\(file.path): \(error)")
@@ -49,7 +49,8 @@ struct BackupSummary: Encodable {
         guard tasks > 0 else { return lines }
         let statuses = Set(contents.tasks.values.flatMap(\.keys)).sorted()
         let table = Table(
-            columns: [.init(title: "queue")] + statuses.map { .init(title: statusText($0), isRightAligned: true) },
+            columns: [.init(title: "queue")]
+                + statuses.map { .init(title: statusDisplayText($0), isRightAligned: true) },
             rows: contents.tasks.sorted { $0.key < $1.key }.map { queue, counts in
                 [Table.Cell(queue)] + statuses.map { Table.Cell(String(counts[$0] ?? 0)) }
             })

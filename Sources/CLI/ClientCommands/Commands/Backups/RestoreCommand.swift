@@ -41,8 +41,8 @@ struct RestoreCommand<LineDecoder: BackupDecoder>: AsyncParsableCommand {
         }
         try backup.verifyIntegrity()
         let flags = [("paused", paused), ("keep_settings", keepSettings), ("foreign", foreign)]
-        let report = try await importParts(
-            backup.parts, of: backup, flags.filter(\.1).map { "\($0.0)=true" }, to: options.cluster)
+        let report = try await importBackupParts(
+            backup.parts, of: backup, queryParameters: flags.filter(\.1).map { "\($0.0)=true" }, to: options.cluster)
         guard !options.json else { return try printSortedJSON(report) }
         let counts = formatBackupCounts(
             tasks: report.tasks, workflows: report.workflows, keys: report.keys, settings: report.settings)
@@ -85,12 +85,13 @@ struct ApplyCommand: AsyncParsableCommand {
     func run() async throws {
         let backup = try BackupFile(file)
         if let error = backup.syntaxError { throw CommandFailure(error) }
-        // Lines of an unknown kind are sent too, so that the node reports the error.
+        // Blank out the lines that are not settings. Lines of an unknown kind are still sent, so that the node reports
+        // them as errors.
         var body = backup.parts.flatMap {
             BackupText.blankingLines(ofKinds: ["key", "task", "workflow", "workflow_end", "more", "end"], in: $0).bytes
         }
         while body.last == 0x0A { body.removeLast() }
-        var report = try await importParts([body], of: backup, [], to: options.cluster)
+        var report = try await importBackupParts([body], of: backup, queryParameters: [], to: options.cluster)
         // An import never resumes a queue, but `apply` is meant to set everything that the file has.
         var nodes = RetryingClient(try options.cluster.makeClient())
         let resumed = report.stillPaused ?? []
@@ -133,8 +134,8 @@ private func printSortedJSON(_ value: some Encodable) throws {
     printJSON(Array(try encoder.encode(value)))
 }
 
-private func importParts(
-    _ parts: some Sequence<[UInt8]>, of file: BackupFile, _ query: [String], to client: ClientOptions
+private func importBackupParts(
+    _ parts: some Sequence<[UInt8]>, of file: BackupFile, queryParameters query: [String], to client: ClientOptions
 ) async throws -> RestoreReport {
     var nodes = RetryingClient(try client.makeClient())
     var report = RestoreReport()

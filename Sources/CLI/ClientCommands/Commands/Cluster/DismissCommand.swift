@@ -19,7 +19,8 @@ struct DismissCommand: AsyncParsableCommand {
 
     func run() async throws {
         let (document, response) = try await options.cluster.makeClient().request(
-            .post, "/api/nodes/\(try escapedPathSegment(options.cluster.nodeName(name), "node"))/leave",
+            .post,
+            "/api/nodes/\(try escapedPathSegment(options.cluster.nodeName(fromArgument: name), objectKind: "node"))/leave",
             as: StatusDocument.self)
         options.printResponse(response, orMessage: "Node \(document.node) is leaving the cluster.")
     }

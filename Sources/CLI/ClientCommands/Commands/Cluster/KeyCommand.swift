@@ -26,7 +26,8 @@ struct KeyCommand: AsyncParsableCommand {
         var json = false
 
         func run() throws {
-            // A file that the shell has just created by redirection is world-readable.
+            // If standard output is redirected to an empty file, restrict the file to its owner, because a shell
+            // usually creates it world-readable.
             var output = stat()
             if fstat(STDOUT_FILENO, &output) == 0, output.st_mode & S_IFMT == S_IFREG, output.st_size == 0 {
                 fchmod(STDOUT_FILENO, 0o600)
@@ -51,8 +52,8 @@ struct KeyCommand: AsyncParsableCommand {
                 return [Table.Cell(member.name), Table.Cell(keys)]
             }
             let lines =
-                [KeyCommand.keyPolicyLine(document), ""] + table.renderLines(width: nil, terminal: .output) + [
-                    "", KeyCommand.adviceLine(document),
+                [KeyCommand.keyPolicyLine(for: document), ""] + table.renderLines(width: nil, terminal: .output) + [
+                    "", KeyCommand.adviceLine(for: document),
                 ]
             options.printResponse(response, orLines: lines)
         }
@@ -65,7 +66,7 @@ struct KeyCommand: AsyncParsableCommand {
 
         @OptionGroup var options: CommonOptions
 
-        func run() async throws { try await KeyCommand.changeKeyPolicy("require", options) }
+        func run() async throws { try await KeyCommand.changeKeyPolicy(action: "require", options: options) }
     }
 
     struct RelaxKeyCommand: AsyncParsableCommand {
@@ -74,24 +75,26 @@ struct KeyCommand: AsyncParsableCommand {
 
         @OptionGroup var options: CommonOptions
 
-        func run() async throws { try await KeyCommand.changeKeyPolicy("relax", options) }
+        func run() async throws { try await KeyCommand.changeKeyPolicy(action: "relax", options: options) }
     }
 
-    private static func changeKeyPolicy(_ action: String, _ options: CommonOptions) async throws {
+    private static func changeKeyPolicy(action: String, options: CommonOptions) async throws {
         let (document, response) = try await options.cluster.makeClient().request(
             .post, "/api/cluster/key/" + action, timeout: .seconds(30), as: ClusterKeyDocument.self)
-        // The advice warns if the HTTP API still accepts unauthenticated requests.
+        // Once the key is required, also print the server's advice, which warns if the HTTP API still accepts
+        // unauthenticated requests.
         options.printResponse(
-            response, orLines: [keyPolicyLine(document)] + (document.required ? [KeyCommand.adviceLine(document)] : []))
+            response,
+            orLines: [keyPolicyLine(for: document)] + (document.required ? [KeyCommand.adviceLine(for: document)] : []))
     }
 
     /// Formats the server's advice as a sentence.
-    private static func adviceLine(_ document: ClusterKeyDocument) -> String {
+    private static func adviceLine(for document: ClusterKeyDocument) -> String {
         let text = substituteProgramName(in: document.advice)
         return text.prefix(1).uppercased() + String(text.dropFirst()) + "."
     }
 
-    private static func keyPolicyLine(_ document: ClusterKeyDocument) -> String {
+    private static func keyPolicyLine(for document: ClusterKeyDocument) -> String {
         document.required
             ? "The cluster key is required: nodes without it are rejected."
             : "The cluster key is not required: nodes without it can join."

@@ -22,7 +22,7 @@ struct LogLevelCommand: AsyncParsableCommand {
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let node = try escapedPathSegment(options.cluster.nodeName(name), "node")
+        let node = try escapedPathSegment(options.cluster.nodeName(fromArgument: name), objectKind: "node")
         let (document, response) = try await options.cluster.makeClient().request(
             .put, "/api/nodes/\(node)/log-level", body: try requestBody(),
             as: LogLevelDocument.self)

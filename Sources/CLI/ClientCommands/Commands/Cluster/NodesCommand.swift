@@ -51,7 +51,7 @@ struct NodesCommand: AsyncParsableCommand {
 
 extension ClientOptions {
     /// Returns the name of the node that a command argument refers to. In the local cluster, `2` means `node-2`.
-    func nodeName(_ argument: String) -> String {
+    func nodeName(fromArgument argument: String) -> String {
         guard isLocal, let index = LocalNodeIndex(argument: argument) else { return argument }
         return "node-\(index.number)"
     }

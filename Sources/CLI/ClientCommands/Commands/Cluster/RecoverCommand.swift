@@ -30,7 +30,7 @@ struct RecoverCommand: AsyncParsableCommand {
 
     func run() async throws {
         let nodes = try client.makeClient()
-        let (report, body, url) = try await fetchLeastLossReport(from: nodes)
+        let (report, body, url) = try await fetchRecoveryReportWithLeastLoss(from: nodes)
         guard report.isNeeded || giveUp && !report.lostLedgers.isEmpty else {
             if json { printJSON(body) } else { printOutput(RecoveryText(report: report).notNeededLines) }
             return
@@ -45,9 +45,9 @@ struct RecoverCommand: AsyncParsableCommand {
         if json { printJSON(response.body) } else { printOutput(RecoveryText(report: forced).recoveredLines) }
     }
 
-    /// Fetches a recovery report from every node, and returns the one that would lose the least. Each node knows only
-    /// the replicas on the nodes that it can reach.
-    private func fetchLeastLossReport(from nodes: ClusterClient) async throws -> (
+    /// Fetches a recovery report from every node, and returns the report whose recovery would lose the fewest tasks.
+    /// The reports differ, because each node knows only the replicas on the nodes that it can reach.
+    private func fetchRecoveryReportWithLeastLoss(from nodes: ClusterClient) async throws -> (
         report: RecoveryDocument, body: [UInt8], url: String
     ) {
         var found: [(report: RecoveryDocument, body: [UInt8], url: String)] = []
@@ -64,7 +64,7 @@ struct RecoverCommand: AsyncParsableCommand {
             }
         }
         let best = found.max { first, second in
-            // A report that finds a quorum wins, because it proves that a quorum exists.
+            // A report that needs no recovery ranks highest, because it proves that the cluster still has a quorum.
             (first.report.isNeeded ? 0 : 1, first.report.view, first.report.keptLedgers.count)
                 < (second.report.isNeeded ? 0 : 1, second.report.view, second.report.keptLedgers.count)
         }
@@ -80,7 +80,7 @@ struct RecoveryText {
     var notNeededLines: [String] {
         let summary = "No recovery is needed: \(quorumSummary)."
         guard !report.lostLedgers.isEmpty else { return [summary] }
-        return [summary] + report.lostLedgers.map { "  Unavailable: " + describeUnreachable($0) } + [
+        return [summary] + report.lostLedgers.map { "  Unavailable: " + describeUnreachableLedger($0) } + [
             "If those nodes will not come back, run `\(programName) recover --give-up --yes` to continue without them."
         ]
     }
@@ -119,10 +119,10 @@ struct RecoveryText {
             "  \(keeps): \(describeTasks(of: ledger)), \(ledger.living.count) of \(pluralize(ledger.replicas.count, "replica")) "
                 + "reachable (\(ledger.living.joined(separator: ", ")))"
         }
-        return kept + report.lostLedgers.map { "  \(abandons): " + describeUnreachable($0) }
+        return kept + report.lostLedgers.map { "  \(abandons): " + describeUnreachableLedger($0) }
     }
 
-    private func describeUnreachable(_ ledger: RecoveryDocument.Ledger) -> String {
+    private func describeUnreachableLedger(_ ledger: RecoveryDocument.Ledger) -> String {
         "\(describeTasks(of: ledger)), no replica reachable (stored on \(ledger.replicas.joined(separator: ", ")))"
     }
 

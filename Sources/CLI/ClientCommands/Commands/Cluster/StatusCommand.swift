@@ -27,57 +27,61 @@ struct StatusCommand: AsyncParsableCommand {
 
     func run() async throws {
         guard watch else {
-            let code = try await printStatus()
+            let code = try await printStatusAndReturnExitCode()
             if code != 0 { throw ExitCode(code) }
             return
         }
         if Terminal.output.isInteractive && !json { return try await StatusWatch(options: client, isWide: wide).run() }
         while !isOutputClosed() {
-            try await printStatus()
+            try await printStatusAndReturnExitCode()
             if !json { printOutput("") }
             try await Task.sleep(for: .seconds(1))
         }
     }
 
     @discardableResult
-    private func printStatus() async throws -> Int32 {
+    private func printStatusAndReturnExitCode() async throws -> Int32 {
         let local = client.isLocal ? try LocalClusterDirectory().requireState() : nil
         let nodes = try client.makeClient()
         if json {
-            guard let response = try await Self.fetchClusterResponse(nodes) else { throw Self.unreachableError(nodes) }
+            guard let response = try await Self.fetchClusterResponse(using: nodes) else {
+                throw Self.noNodeRespondedError(for: nodes)
+            }
             printJSON(response.body)
             let document = try response.decodeSuccessBody(as: ClusterDocument.self)
             return StatusReport(cluster: document, local: local).exitCode
         }
-        let report = try await Self.fetchReport(nodes, local: local)
+        let report = try await Self.fetchStatusReport(using: nodes, localCluster: local)
         printOutput(report.renderLines(isWide: wide, terminal: .output))
         return report.exitCode
     }
 
     /// Prints the status of the local cluster, as `up` does when it finishes.
-    static func printStatusOnce(_ client: ClusterClient, local: LocalClusterState) async throws {
-        let report = try await fetchReport(client, local: local)
+    static func printStatusOnce(using client: ClusterClient, localCluster: LocalClusterState) async throws {
+        let report = try await fetchStatusReport(using: client, localCluster: localCluster)
         printOutput(report.renderLines(isWide: false, terminal: .output))
     }
 
-    private static func fetchReport(_ client: ClusterClient, local: LocalClusterState?) async throws -> StatusReport {
-        // Dropped: without the queues, the report only omits queue names.
+    private static func fetchStatusReport(using client: ClusterClient, localCluster: LocalClusterState?) async throws
+        -> StatusReport
+    {
+        // Dropped: the error from fetching the queues, because the report then only omits queue names.
         async let queues = try? client.fetchFirstAcceptableResponse("/api/queues") { $0.status == 200 }
             .decodeSuccessBody(
                 as: QueuesDocument.self)
-        // Dropped: earlier versions lack this route, and a token may not allow it.
-        async let alerts = try? Alert.fetch(from: client)
-        let cluster = try await fetchCluster(client)
+        // Dropped: the error from fetching alerts, which older nodes lack and some API tokens may not read.
+        async let alerts = try? Alert.fetchAlerts(from: client)
+        let cluster = try await fetchClusterDocument(using: client)
         return StatusReport(
-            cluster: cluster, queues: await queues, alerts: await alerts ?? [], local: local)
+            cluster: cluster, queues: await queues, alerts: await alerts ?? [], local: localCluster)
     }
 
-    static func fetchCluster(_ client: ClusterClient) async throws -> ClusterDocument? {
-        try await fetchClusterResponse(client)?.decodeSuccessBody(as: ClusterDocument.self)
+    static func fetchClusterDocument(using client: ClusterClient) async throws -> ClusterDocument? {
+        try await fetchClusterResponse(using: client)?.decodeSuccessBody(as: ClusterDocument.self)
     }
 
     /// Fetches `/api/cluster` from any node. Returns nil if no node responds.
-    private static func fetchClusterResponse(_ client: ClusterClient) async throws -> ClusterClient.Response? {
+    private static func fetchClusterResponse(using client: ClusterClient) async throws -> ClusterClient.Response? {
         do {
             return try await client.fetchFirstAcceptableResponse("/api/cluster") { $0.status == 200 }
         } catch let failure as CommandFailure where failure.code == 2 && !failure.isTLSFailure {
@@ -85,7 +89,7 @@ struct StatusCommand: AsyncParsableCommand {
         }
     }
 
-    private static func unreachableError(_ client: ClusterClient) -> CommandFailure {
+    private static func noNodeRespondedError(for client: ClusterClient) -> CommandFailure {
         guard !client.nodes.isEmpty else {
             return CommandFailure("no local nodes are running; run `apus up` to start them", code: 2)
         }

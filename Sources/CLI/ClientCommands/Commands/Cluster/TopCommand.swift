@@ -30,11 +30,11 @@ struct TopCommand: AsyncParsableCommand {
 
     private func printTableOnce(_ client: WatchClient) async throws {
         var history = TopHistory()
-        history.add(try await TopSample.fetch(client, at: 0))
+        history.add(try await TopSample.fetch(using: client, atSeconds: 0))
         if by == .node {
             // Per-node rates need two samples of the counters.
             try await Task.sleep(for: .seconds(1))
-            history.add(try await TopSample.fetch(client, at: 1))
+            history.add(try await TopSample.fetch(using: client, atSeconds: 1))
         }
         if json { return try printJSON(encoding: TopDocument(history, by: by ?? .type)) }
         printOutput(TopTable(history, by: by ?? .type).plainTable.renderLines(width: nil, terminal: .output))

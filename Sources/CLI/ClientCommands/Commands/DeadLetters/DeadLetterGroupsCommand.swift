@@ -24,12 +24,13 @@ extension DeadLettersCommand {
         }
 
         func run() async throws {
-            // Scripts depend on `dlq --json` printing tasks.
+            // Without `--grouped`, `dlq --json` prints individual tasks instead of groups, because existing scripts
+            // rely on that output.
             guard grouped || !listing.options.json, listing.filter.appliesToGroups else {
                 return try await listing.printTasks()
             }
             let response = try await ClusterClient.send(
-                .get, requestTarget("/api/errors", listing.filter.query),
+                .get, requestTarget(path: "/api/errors", query: listing.filter.query),
                 to: try await listing.options.cluster.makeClient().findReachableNodeURL(), timeout: .seconds(10))
             // Nodes of earlier versions do not support error groups.
             guard grouped || response.status != 404 else { return try await listing.printTasks() }
@@ -56,7 +57,8 @@ extension DeadLettersCommand {
                 return [
                     Table.Cell(group.id), Table.Cell(group.failed), Table.Cell(group.retrying),
                     Table.Cell(
-                        formatAge(max(0, now.timeIntervalSince1970 - Double(group.first.milliseconds) / 1000)) + " ago"),
+                        formatAge(seconds: max(0, now.timeIntervalSince1970 - Double(group.first.milliseconds) / 1000))
+                            + " ago"),
                     Table.Cell(truncateText(group.taskType, to: 20)), Table.Cell(truncateText(error, to: 400)),
                 ]
             }

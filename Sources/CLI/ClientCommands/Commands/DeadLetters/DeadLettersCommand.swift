@@ -29,23 +29,26 @@ struct DeadLetterFilter: ParsableArguments {
     @Option(help: "Filter by error group, as shown by `apus dlq`.")
     var group: String?
 
-    @Option(help: .durationHelp("Match tasks that failed at least this long ago."), transform: OptionValue.parseSeconds)
+    @Option(
+        help: .durationHelp("Match tasks that failed at least this long ago."),
+        transform: OptionValue.parseDurationAsSeconds)
     var age: Double?
 
     @Option(
         help: .timeHelp(
             "Match tasks that failed since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
-        transform: OptionValue.parsePastTime)
+        transform: OptionValue.parseTimeOrAge)
     var since: Timestamp?
 
-    @Option(help: .timeHelp("Match tasks that failed before this time."), transform: OptionValue.parsePastTime)
+    @Option(help: .timeHelp("Match tasks that failed before this time."), transform: OptionValue.parseTimeOrAge)
     var until: Timestamp?
 
     func validate() throws { try validateTimeRange(since: since, until: until) }
 
     var isEmpty: Bool { query.isEmpty }
 
-    /// Whether `/api/errors` supports every option that is given.
+    /// Whether the filter can be applied to error groups. The `/api/errors` route supports only the queue and task type
+    /// filters.
     var appliesToGroups: Bool { query.allSatisfy { $0.name == "queue" || $0.name == "task_type" } }
 
     var query: [URLQueryItem] { queryItems(stringParameters + [("age", age.map { String($0) })]) }
@@ -75,8 +78,8 @@ extension DeadLettersCommand {
         @OptionGroup var options: CommonOptions
 
         func printTasks() async throws {
-            let (page, json) = try await options.cluster.makeClient().fetchList(
-                "/api/dead-letters", filter.query, limit: limit, as: TaskListDocument.self)
+            let (page, json) = try await options.cluster.makeClient().fetchAndMergePages(
+                "/api/dead-letters", filter: filter.query, limit: limit, as: TaskListDocument.self)
             if options.json { return printJSON(json) }
             printOutput(ListDeadLettersCommand.renderLines(of: page, terminal: .output))
         }
@@ -106,7 +109,7 @@ extension DeadLettersCommand {
                 return [
                     Table.Cell(task.id.description), Table.Cell(truncateText(task.taskType, to: 20)),
                     Table.Cell(truncateText(task.queue, to: 16)), Table.Cell(String(task.attempt)),
-                    Table.Cell(seconds.map { formatAge($0) + " ago" } ?? "-"),
+                    Table.Cell(seconds.map { formatAge(seconds: $0) + " ago" } ?? "-"),
                     Table.Cell(terminal.columns == nil ? truncateText(error, to: 60) : error),
                 ]
             }
@@ -126,9 +129,9 @@ extension DeadLettersCommand {
 
         func run() async throws {
             let client = try options.cluster.makeClient()
-            let id = try await client.resolveTaskID(id)
+            let id = try await client.resolveTaskID(fullOrShort: id)
             let (task, response) = try await client.request(.get, "/api/dead-letters/\(id)", as: TaskDocument.self)
-            options.printTask(task, body: response.body)
+            options.printTask(task, responseBody: response.body)
         }
     }
 
@@ -145,32 +148,32 @@ extension DeadLettersCommand {
             let client = try bulk.options.cluster.makeClient()
             // With `--json`, only the final document is printed.
             let isSilent = wait && bulk.options.json
-            switch try await bulk.resolveSelection(client) {
+            switch try await bulk.resolveSelection(using: client) {
             case .task(let id):
                 let response = try await BulkOptions.retryOrPurgeTask(id, action: "retry", client: client)
                 if !isSilent { bulk.options.printResponse(response, orMessage: "Task \(id) is pending again.") }
                 guard wait else { return }
                 let (task, body) = try await client.waitForOutcome(of: id)
-                bulk.options.printTask(task, body: body)
+                bulk.options.printTask(task, responseBody: body)
                 if task.status != "completed" { throw ExitCode(1) }
             case .matching(let filter):
-                let id = try await bulk.retryOrPurgeMatching(
-                    filter, action: "retry", client: client, isSilent: isSilent)
+                let id = try await bulk.retryOrPurgeTasks(
+                    matching: filter, action: "retry", client: client, isSilent: isSilent)
                 guard wait else { return }
                 guard let id else {
                     throw CommandFailure("the tasks were retried, but this node's version does not support --wait")
                 }
-                try await waitForBulkRetry(id)
+                try await waitForBulkRetry(withID: id)
             }
         }
 
-        private func waitForBulkRetry(_ id: String) async throws {
+        private func waitForBulkRetry(withID id: String) async throws {
             var incompletePolls = 0
             while true {
                 let (outcome, response) = try await bulk.options.cluster.makeClient().request(
                     .get, "/api/dead-letters/retries/\(id)", as: RetryProgressDocument.self)
-                // Keep polling for a while: a slow node may respond next time, but a node of an earlier version never
-                // will.
+                // If some nodes did not report their tasks, poll up to 25 more times. A slow node may respond to a
+                // later poll, but a node of an older version never will.
                 incompletePolls = outcome.unknown > 0 && !outcome.missing.isEmpty ? incompletePolls + 1 : 0
                 guard outcome.open == 0, incompletePolls == 0 || incompletePolls > 25 else {
                     try await Task.sleep(for: .milliseconds(200))
@@ -191,12 +194,12 @@ extension DeadLettersCommand {
 
         func run() async throws {
             let client = try bulk.options.cluster.makeClient()
-            switch try await bulk.resolveSelection(client) {
+            switch try await bulk.resolveSelection(using: client) {
             case .task(let id):
                 let response = try await BulkOptions.retryOrPurgeTask(id, action: "purge", client: client)
                 bulk.options.printResponse(response, orMessage: "Dead letter \(id) purged.")
             case .matching(let filter):
-                _ = try await bulk.retryOrPurgeMatching(filter, action: "purge", client: client, isSilent: false)
+                _ = try await bulk.retryOrPurgeTasks(matching: filter, action: "purge", client: client, isSilent: false)
             }
         }
     }
@@ -227,17 +230,17 @@ extension DeadLettersCommand {
 
         /// Resolves the arguments to one task or a filter. Error groups and short task IDs both have 8 hexadecimal
         /// digits, so only a search can distinguish them.
-        func resolveSelection(_ client: ClusterClient) async throws -> Selection {
+        func resolveSelection(using client: ClusterClient) async throws -> Selection {
             guard let id else { return .matching(filter) }
             guard id.count == 8, id.allSatisfy(\.isHexDigit), let short = ShortID(id) else {
-                return .task(try await client.resolveTaskID(id))
+                return .task(try await client.resolveTaskID(fullOrShort: id))
             }
             var group = filter
             group.group = id
-            var matches = try await client.findTasks(endingIn: short, at: "/api/dead-letters")
+            var matches = try await client.findTasks(withIDEndingIn: short, listPath: "/api/dead-letters")
             guard let task = matches.candidates.first else { return .matching(group) }
-            let members = try await client.fetchList(
-                "/api/dead-letters", group.query, limit: 1, as: TaskListDocument.self
+            let members = try await client.fetchAndMergePages(
+                "/api/dead-letters", filter: group.query, limit: 1, as: TaskListDocument.self
             )
             .page
             guard members.tasks.isEmpty else {
@@ -245,7 +248,7 @@ extension DeadLettersCommand {
                     "\(id) is both an error group and a short task ID; use `--group \(id)` or the full ID \(task.id)")
             }
             matches.missing.formUnion(members.missing)
-            return .task(try short.uniqueMatch(from: matches, noun: "dead letter"))
+            return .task(try short.requireUniqueMatch(in: matches, objectKind: "dead letter"))
         }
 
         /// Retries or purges one dead letter.
@@ -263,9 +266,9 @@ extension DeadLettersCommand {
 
         /// Retries or purges all dead letters that match the filter, and prints a summary.
         ///
-        /// - Returns: The ID under which the cluster tracks a bulk retry.
-        func retryOrPurgeMatching(
-            _ filter: DeadLetterFilter, action: String, client: ClusterClient, isSilent: Bool
+        /// - Returns: The ID under which the cluster tracks a bulk retry, or nil if the node returned none.
+        func retryOrPurgeTasks(
+            matching filter: DeadLetterFilter, action: String, client: ClusterClient, isSilent: Bool
         ) async throws -> String? {
             let (change, response) = try await client.request(
                 .post, "/api/dead-letters/\(action)", body: filter.body, timeout: .seconds(20),

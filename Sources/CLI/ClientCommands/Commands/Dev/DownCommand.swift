@@ -23,10 +23,10 @@ struct DownCommand: AsyncParsableCommand {
                 output.printMessage("No local cluster in \(home.path).")
                 return nil
             }
-            try await stopNodes(&state, home)
-            try await stopRedis(&state, home)
+            try await stopNodes(&state, in: home)
+            try await stopRedis(&state, in: home)
             if wipe {
-                try deleteClusterFiles(state, home)
+                try deleteClusterFiles(of: state, in: home)
                 output.printMessage("Deleted logs and data in \(home.path).")
             }
             return state
@@ -34,7 +34,7 @@ struct DownCommand: AsyncParsableCommand {
         if output.json { try printJSON(encoding: LocalClusterDocument(state, in: home)) }
     }
 
-    private func stopNodes(_ state: inout LocalClusterState, _ home: LocalClusterDirectory) async throws {
+    private func stopNodes(_ state: inout LocalClusterState, in home: LocalClusterDirectory) async throws {
         let alive = state.nodes.filter { $0.process?.isAlive == true }
         if alive.isEmpty {
             output.printMessage("No nodes are running.")
@@ -67,13 +67,13 @@ struct DownCommand: AsyncParsableCommand {
             }
             node.process = nil
             node.lastAction = LocalClusterState.Action(kind: .stopped, at: .now)
-            state.update(node)
+            state.insertOrReplace(node)
         }
         try home.save(state)
         output.printMessage("Stopped \(alive.map(\.name).joined(separator: ", ")).")
     }
 
-    private func stopRedis(_ state: inout LocalClusterState, _ home: LocalClusterDirectory) async throws {
+    private func stopRedis(_ state: inout LocalClusterState, in home: LocalClusterDirectory) async throws {
         guard let process = state.redis?.process else { return }
         if process.isAlive {
             process.sendSignal(SIGTERM)
@@ -89,7 +89,7 @@ struct DownCommand: AsyncParsableCommand {
     }
 
     /// Deletes only the files that Apus created, because the user may have chosen a directory that holds other files.
-    private func deleteClusterFiles(_ state: LocalClusterState, _ home: LocalClusterDirectory) throws {
+    private func deleteClusterFiles(of state: LocalClusterState, in home: LocalClusterDirectory) throws {
         let files = FileManager.default
         var paths = state.nodes.map(home.nodeDirectory) + [home.redisDirectory, home.workDirectory, home.stateFile]
         if state.isPrivate == true { paths += [home.keyFile, home.redisPasswordFile] }

@@ -30,17 +30,17 @@ struct DrillCommand: AsyncParsableCommand {
     private static let stallTimeout = Duration.seconds(60)
 
     func run() async throws {
-        let length = try parseDuration(duration, "--for", in: .seconds(1)...(.seconds(86_400)))
-        let interval = try parseDuration(killEvery, "--kill-every", in: .seconds(1)...(.seconds(3600)))
+        let length = try parseDuration(duration, optionName: "--for", in: .seconds(1)...(.seconds(86_400)))
+        let interval = try parseDuration(killEvery, optionName: "--kill-every", in: .seconds(1)...(.seconds(3600)))
         let home = LocalClusterDirectory()
         let state = try home.requireState()
         for node in state.nodes where node.processStatus != .running {
             throw CommandFailure(
-                "\(node.name) is not running (\(node.processStatus.text(at: .now))); a drill needs all nodes, see `apus status`"
+                "\(node.name) is not running (\(node.processStatus.displayText(at: .now))); a drill needs all nodes, see `apus status`"
             )
         }
         let client = ClusterClient(nodes: state.nodes.map(\.url))
-        guard let cluster = try await StatusCommand.fetchCluster(client) else {
+        guard let cluster = try await StatusCommand.fetchClusterDocument(using: client) else {
             throw CommandFailure("no node responded; see `apus status`", code: 2)
         }
         let slots = cluster.members.filter { $0.state == "alive" }.reduce(0) { $0 + $1.slots }
@@ -54,9 +54,9 @@ struct DrillCommand: AsyncParsableCommand {
         ) { [json = output.json] line in
             if json { printToStandardError(line) } else { await progress.clear(printing: line) }
         }
-        try await runUntilStopped(drill, length, progress)
+        try await runDrill(drill, for: length, showing: progress)
         try await drill.restoreNodes()
-        // Dropped: the progress count, which is not shown here.
+        // Dropped: the number of ready nodes, because the drill shows no startup progress.
         try await LocalNodeLauncher(home: home).waitUntilReady(try home.requireState().nodes, within: Self.readyTimeout)
         { _ in }
         let report = try await drill.waitForTasksAndBuildReport(stallTimeout: Self.stallTimeout)
@@ -70,7 +70,7 @@ struct DrillCommand: AsyncParsableCommand {
     }
 
     /// Runs the drill until its time is up or the user presses Ctrl-C. Restores the nodes if the drill throws.
-    private func runUntilStopped(_ drill: DrillRunner, _ length: Duration, _ progress: ProgressLine) async throws {
+    private func runDrill(_ drill: DrillRunner, for length: Duration, showing progress: ProgressLine) async throws {
         let signals = terminationSignals()
         let listener = Task {
             for await number in signals {
@@ -81,8 +81,8 @@ struct DrillCommand: AsyncParsableCommand {
             let startTime = ContinuousClock.now
             while !Task.isCancelled, Terminal.output.isInteractive, !json {
                 let (accepted, ended) = await drill.progress
-                let seconds = formatDuration(ContinuousClock.now - startTime, digits: 0)
-                await progress.show("\(seconds.leftPadded(8))  \(accepted) accepted, \(ended) finished")
+                let seconds = formatDuration(ContinuousClock.now - startTime, decimalPlaces: 0)
+                await progress.show("\(seconds.leftPadded(toWidth: 8))  \(accepted) accepted, \(ended) finished")
                 // Cancellation cuts the sleep short and ends the loop.
                 await Task.sleepUntilElapsedOrCancelled(for: .milliseconds(500))
             }
@@ -99,7 +99,9 @@ struct DrillCommand: AsyncParsableCommand {
         }
     }
 
-    private func parseDuration(_ text: String, _ option: String, in range: ClosedRange<Duration>) throws -> Duration {
+    private func parseDuration(_ text: String, optionName option: String, in range: ClosedRange<Duration>) throws
+        -> Duration
+    {
         guard let duration = Duration(argument: text), range.contains(duration) else {
             throw CommandFailure(
                 "\(option): invalid value `\(text)`; expected a duration from \(range.lowerBound.argumentText) to "

@@ -11,10 +11,11 @@ struct KillCommand: AsyncParsableCommand {
     @OptionGroup var output: LocalOutput
 
     func run() async throws {
-        let node = try await LocalFaultInjector(home: LocalClusterDirectory()).killNode(index.number).node
+        let node = try await LocalFaultInjector(home: LocalClusterDirectory()).killNode(number: index.number).node
         try output.printNodeState(
             node,
-            "Killed \(node.name) (PID \(node.process?.pid ?? 0)). Run `\(programName) restart \(index)` to start it."
+            orMessage:
+                "Killed \(node.name) (PID \(node.process?.pid ?? 0)). Run `\(programName) restart \(index)` to start it."
         )
     }
 }

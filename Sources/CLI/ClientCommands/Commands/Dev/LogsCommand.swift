@@ -15,7 +15,7 @@ struct LogsCommand: ParsableCommand {
 
     func run() throws {
         let home = LocalClusterDirectory()
-        let log = home.logFile(of: try home.requireNode(index.number, in: home.requireState()))
+        let log = home.logFile(of: try home.requireNode(number: index.number, in: home.requireState()))
         guard lines >= 0 else { throw CommandFailure("--lines: invalid value `\(lines)`; expected 0 or more") }
         guard FileManager.default.fileExists(atPath: log) else {
             throw CommandFailure("log file \(log) does not exist yet")
@@ -46,7 +46,7 @@ struct LogsCommand: ParsableCommand {
     private static func printLogLines(_ lines: [ArraySlice<UInt8>]) {
         for line in lines {
             if let event = LogLine(line) {
-                writeToOutput(event.formattedText(terminal: .output) + "\n")
+                writeUnescapedOutput(event.formattedText(terminal: .output) + "\n")
             } else {
                 printOutput(String(decoding: line.last == 0x0A ? line.dropLast() : line, as: UTF8.self))
             }

@@ -12,10 +12,11 @@ struct PauseCommand: AsyncParsableCommand {
     @OptionGroup var output: LocalOutput
 
     func run() async throws {
-        let node = try await LocalFaultInjector(home: LocalClusterDirectory()).pauseNode(index.number)
+        let node = try await LocalFaultInjector(home: LocalClusterDirectory()).pauseNode(number: index.number)
         try output.printNodeState(
             node,
-            "Paused \(node.name) (PID \(node.process?.pid ?? 0)). Run `\(programName) resume \(index)` to resume it."
+            orMessage:
+                "Paused \(node.name) (PID \(node.process?.pid ?? 0)). Run `\(programName) resume \(index)` to resume it."
         )
     }
 }

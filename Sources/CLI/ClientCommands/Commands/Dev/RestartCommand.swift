@@ -13,23 +13,24 @@ struct RestartCommand: AsyncParsableCommand {
 
     private static let shutdownTimeout = Duration.seconds(30)
     private static let readyTimeout = Duration.seconds(60)
-    /// How long to wait if too few nodes are running for a quorum. By then, the node reports why it is not ready.
+    /// How long to wait for the node to become ready if too few nodes are running for a quorum. The wait is short,
+    /// because it only gives the node time to report why it is not ready.
     private static let minorityReadyTimeout = Duration.seconds(3)
 
     func run() async throws {
         let home = LocalClusterDirectory()
         try await home.withLock {
             var state = try home.requireState()
-            var node = try home.requireNode(index.number, in: state)
+            var node = try home.requireNode(number: index.number, in: state)
             let nodes = try LocalNodeLauncher(home: home)
             try await stopNode(&node)
-            state.update(node)
+            state.insertOrReplace(node)
             try home.save(state)
 
             try nodes.reassignPortsIfNeeded(of: &node, in: state, ports: .defaultPorts)
-            output.printMessage(try await LocalRedis(home: home).ensureRunning(in: &state))
+            output.printMessage(try await LocalRedis(home: home).startIfNeededAndDescribe(updating: &state))
             try nodes.start(&node, in: state)
-            state.update(node)
+            state.insertOrReplace(node)
             try home.save(state)
             let started = "Started \(node.name) (PID \(node.process?.pid ?? 0))"
             let startTime = ContinuousClock.now
@@ -37,19 +38,20 @@ struct RestartCommand: AsyncParsableCommand {
             do {
                 try await nodes.waitUntilReady(
                     [node], within: isMinority ? Self.minorityReadyTimeout : Self.readyTimeout
-                ) { _ in }  // Dropped: the progress count, which is not shown here.
+                ) { _ in }  // Dropped: the ready count; no progress is shown.
             } catch  where isMinority && node.processStatus == .running {
-                guard let reason = await ClusterClient.notReadyReason(of: node.url) else { throw error }
-                return try output.printNodeState(node, "\(started), but it is not ready: \(reason)")
+                guard let reason = await ClusterClient.fetchNotReadyReason(from: node.url) else { throw error }
+                return try output.printNodeState(node, orMessage: "\(started), but it is not ready: \(reason)")
             }
             try output.printNodeState(
-                node, "\(started), ready after \(formatDuration(ContinuousClock.now - startTime)): \(node.url)")
+                node,
+                orMessage: "\(started), ready after \(formatDuration(ContinuousClock.now - startTime)): \(node.url)")
         }
     }
 
     private func stopNode(_ node: inout LocalClusterState.Node) async throws {
         guard let process = node.process, process.isAlive else {
-            output.printMessage("\(node.name) was not running (\(node.processStatus.text(at: .now))).")
+            output.printMessage("\(node.name) was not running (\(node.processStatus.displayText(at: .now))).")
             return
         }
         let startTime = ContinuousClock.now

@@ -12,8 +12,8 @@ struct ResumeCommand: AsyncParsableCommand {
     @OptionGroup var output: LocalOutput
 
     func run() async throws {
-        let (node, since) = try await LocalFaultInjector(home: LocalClusterDirectory()).resumeNode(index.number)
+        let (node, since) = try await LocalFaultInjector(home: LocalClusterDirectory()).resumeNode(number: index.number)
         let pause = since.map { " after " + formatSeconds(Date.now.timeIntervalSince($0)) } ?? ""
-        try output.printNodeState(node, "Resumed \(node.name) (PID \(node.process?.pid ?? 0))\(pause).")
+        try output.printNodeState(node, orMessage: "Resumed \(node.name) (PID \(node.process?.pid ?? 0))\(pause).")
     }
 }

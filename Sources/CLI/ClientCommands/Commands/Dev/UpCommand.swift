@@ -103,7 +103,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
                 "copies": aliases.copies, "on-split": aliases.onSplit,
             ]
             do {
-                return try Validator.releasedSettings(from: options.compactMapValues { $0 })
+                return try Validator.backwardCompatibleSettings(from: options.compactMapValues { $0 })
             } catch {
                 throw CommandFailure("\(error)")
             }
@@ -112,11 +112,12 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
 
     func run() async throws {
         let home = LocalClusterDirectory()
-        let state = try await home.withLock { try await startCluster(home) }
+        let state = try await home.withLock { try await startCluster(in: home) }
         try await waitUntilHealthy(state)
         if output.json { return try printJSON(encoding: LocalClusterDocument(state, in: home)) }
         printOutput("")
-        try await StatusCommand.printStatusOnce(ClusterClient(nodes: state.nodes.map(\.url)), local: state)
+        try await StatusCommand.printStatusOnce(
+            using: ClusterClient(nodes: state.nodes.map(\.url)), localCluster: state)
     }
 
     /// Waits briefly for new nodes to get their backup replicas. After the timeout, the status is shown even if it is
@@ -125,12 +126,12 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         let running = state.nodes.filter { $0.processStatus == .running }
         let client = ClusterClient(nodes: running.map(\.url))
         _ = try await pollUntil(within: Self.healthTimeout, every: .milliseconds(50)) {
-            guard let document = try await StatusCommand.fetchCluster(client) else { return false }
+            guard let document = try await StatusCommand.fetchClusterDocument(using: client) else { return false }
             return document.isHealthy && document.members.count { $0.state == "alive" } >= running.count
         }
     }
 
-    private func startCluster(_ home: LocalClusterDirectory) async throws -> LocalClusterState {
+    private func startCluster(in home: LocalClusterDirectory) async throws -> LocalClusterState {
         var state = try home.loadState() ?? LocalClusterState(cluster: Self.randomClusterName())
         let nodeCount = count ?? (state.nodes.isEmpty ? 3 : state.nodes.count)
         guard Self.countRange.contains(nodeCount) else {
@@ -141,23 +142,23 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         let settings = try nodeSettings
         let requestedPorts = try portChoice
         let ports = requestedPorts ?? .inferred(from: state.nodes)
-        func existingClusterError(_ problem: String) -> CommandFailure {
+        func existingClusterError(problem: String) -> CommandFailure {
             CommandFailure("\(problem); delete the cluster in \(home.path) with `apus down --wipe` first")
         }
         if let cluster {
             guard state.nodes.isEmpty || state.cluster == cluster else {
-                throw existingClusterError("cannot rename the existing cluster \(state.cluster)")
+                throw existingClusterError(problem: "cannot rename the existing cluster \(state.cluster)")
             }
             state.cluster = cluster
         }
         guard settings[LocalNodeSetting.replicas.releasedKey] == nil || state.nodes.isEmpty else {
-            throw existingClusterError("cannot change the number of replicas of an existing cluster")
+            throw existingClusterError(problem: "cannot change the number of replicas of an existing cluster")
         }
         if isPrivate, state.isPrivate != true {
             guard state.nodes.isEmpty, state.redis == nil else {
-                throw existingClusterError("cannot add --private to an existing cluster")
+                throw existingClusterError(problem: "cannot add --private to an existing cluster")
             }
-            try home.makePrivate()
+            try home.setUpPrivateCluster()
             state.isPrivate = true
             output.printMessage(
                 "Access is limited to users who can read \(home.keyFile). Create API tokens for programs with "
@@ -169,21 +170,21 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         var nodesToStart: [LocalClusterState.Node] = []
         var running: [String] = []
         for index in 1...max(nodeCount, state.nodes.last?.index ?? 0) {
-            if var node = planned.node(index) {
+            if var node = planned.node(number: index) {
                 switch node.processStatus {
                 case .running: running.append(node.name)
                 case .paused:
                     output.printMessage("\(node.name) is paused. Run `\(programName) resume \(index)` to resume it.")
                 case .killed, .stopped, .exited:
                     try nodes.reassignPortsIfNeeded(
-                        of: &node, in: planned, ports: ports, isExplicit: requestedPorts != nil)
-                    output.printMessage("Restarting \(node.name) (\(node.processStatus.text(at: .now))).")
-                    planned.update(node)
+                        of: &node, in: planned, ports: ports, isChosenByUser: requestedPorts != nil)
+                    output.printMessage("Restarting \(node.name) (\(node.processStatus.displayText(at: .now))).")
+                    planned.insertOrReplace(node)
                     nodesToStart.append(node)
                 }
             } else {
-                let node = try nodes.makeNode(index, in: planned, ports: ports)
-                planned.update(node)
+                let node = try nodes.makeNode(number: index, in: planned, ports: ports)
+                planned.insertOrReplace(node)
                 nodesToStart.append(node)
             }
         }
@@ -195,7 +196,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         }
 
         // All ports are assigned before the first process starts, so that a port conflict starts nothing.
-        output.printMessage(try await LocalRedis(home: home).ensureRunning(in: &planned))
+        output.printMessage(try await LocalRedis(home: home).startIfNeededAndDescribe(updating: &planned))
         if try home.createWebhookSecretIfMissing() {
             output.printMessage("Created a webhook signing secret in \(home.secretsFile).")
         }
@@ -204,21 +205,23 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
                 nodesToStart[index].settings = (nodesToStart[index].settings ?? [:]).merging(settings) { $1 }
             }
             try nodes.start(&nodesToStart[index], in: planned)
-            planned.update(nodesToStart[index])
+            planned.insertOrReplace(nodesToStart[index])
             try home.save(planned)
         }
-        if !nodesToStart.isEmpty { try await waitUntilReady(nodesToStart, nodes) }
+        if !nodesToStart.isEmpty { try await waitUntilReady(nodesToStart, launcher: nodes) }
         return planned
     }
 
-    /// Generates a name that distinguishes local clusters before they have IDs. One cluster may reuse the ports of
-    /// another's dead nodes.
+    /// Generates a random cluster name. Different names keep two local clusters apart before they have cluster IDs,
+    /// which matters because a new cluster may reuse the ports of another cluster's dead nodes.
     private static func randomClusterName() -> String {
         let digits = String(UInt16.random(in: .min ... .max), radix: 16)
         return "local-" + String(repeating: "0", count: 4 - digits.count) + digits
     }
 
-    private func waitUntilReady(_ nodesToStart: [LocalClusterState.Node], _ nodes: LocalNodeLauncher) async throws {
+    private func waitUntilReady(_ nodesToStart: [LocalClusterState.Node], launcher nodes: LocalNodeLauncher)
+        async throws
+    {
         let progress = ProgressLine()
         let startTime = ContinuousClock.now
         try await nodes.waitUntilReady(nodesToStart, within: Self.readyTimeout) { [json = output.json] ready in
@@ -232,7 +235,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
     }
 }
 
-/// The former names of `up`'s settings.
+/// Options that accept the former names of `up`'s settings, so that existing scripts keep working.
 struct UpAliasOptions: ParsableArguments {
     @Option(help: LocalNodeSetting.replicas.aliasHelp)
     var copies: String?

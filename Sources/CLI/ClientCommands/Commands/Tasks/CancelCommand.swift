@@ -31,27 +31,30 @@ struct CancelCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try options.cluster.makeClient()
-        guard let id else { return try await cancelAll(client) }
-        let task = try await client.resolveTaskID(id)
+        guard let id else { return try await cancelMatchingTasks(using: client) }
+        let task = try await client.resolveTaskID(fullOrShort: id)
         let (document, response) = try await client.request(.delete, "/api/tasks/\(task)", as: TaskDocument.self)
         let worker = document.worker.map { " on \($0)" } ?? ""
         options.printResponse(
             response,
             orMessage: document.status == "cancelled"
                 ? "Task \(task) cancelled."
-                : "Task \(task) is \(statusText(document.status))\(worker) and was asked to stop.")
+                : "Task \(task) is \(statusDisplayText(document.status))\(worker) and was asked to stop.")
     }
 
-    /// Cancels all matching tasks. A node examines a limited number of tasks per request, so this follows the cursor to
-    /// the end.
-    private func cancelAll(_ client: ClusterClient) async throws {
-        let selection = all ? [URLQueryItem(name: "all", value: "true")] : try await filter.resolvedQuery(client)
+    /// Cancels all tasks that match the filter. A node examines a limited number of tasks per request, so the request
+    /// is repeated with each new cursor until none remains.
+    private func cancelMatchingTasks(using client: ClusterClient) async throws {
+        let selection =
+            all
+            ? [URLQueryItem(name: "all", value: "true")] : try await filter.queryWithResolvedWorkflowID(using: client)
         var total: CancelledDocument?
         var cursor: TaskID?
         repeat {
             let query = selection + queryItems([("dry_run", dryRun ? "true" : nil), ("cursor", cursor?.description)])
             let part = try await client.request(
-                .delete, requestTarget("/api/tasks", query), timeout: .seconds(20), as: CancelledDocument.self
+                .delete, requestTarget(path: "/api/tasks", query: query), timeout: .seconds(20),
+                as: CancelledDocument.self
             ).document
             total = total?.adding(part) ?? part
             cursor = part.nextCursor

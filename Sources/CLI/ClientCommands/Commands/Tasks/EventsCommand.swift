@@ -16,7 +16,7 @@ struct EventsCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try options.cluster.makeClient()
-        let id = try await client.resolveTaskID(id)
+        let id = try await client.resolveTaskID(fullOrShort: id)
         let (history, response) = try await client.request(
             .get, "/api/tasks/\(id)/events", as: TaskEventsDocument.self)
         if options.json { return printJSON(response.body) }
@@ -69,8 +69,8 @@ struct EventsText {
     private func detailText(for event: TaskEventsDocument.Event) -> String {
         if let error = event.error {
             let parsed = ErrorCause(of: TaskFailure(type: error.type, message: error.message, isRetryable: false))
-            // The history keeps only the start of a stack trace, which would bury the events, so show just the cause
-            // and location. A bare traceback may lack its last line.
+            // Show only the cause and location of an error with a stack trace, which would otherwise bury the events.
+            // The history stores only the start of a trace, so the line with the cause may be missing.
             guard let location = parsed.location, !parsed.cause.isEmpty || parsed.trace != error.message else {
                 return "\(error.type): \(error.message)"
             }

@@ -14,7 +14,7 @@ struct SignalCommand: AsyncParsableCommand {
     @Argument(help: "The signal name, such as order-7-paid.")
     var name: String
 
-    @Argument(help: .jsonHelp("The value"))
+    @Argument(help: .jsonHelp(describing: "The value"))
     var value: String?
 
     @OptionGroup var options: CommonOptions
@@ -23,8 +23,8 @@ struct SignalCommand: AsyncParsableCommand {
         guard !["", ".", ".."].contains(name) else {
             throw CommandFailure("`\(name)` is not a valid signal name; expected a name such as order-7-paid")
         }
-        let body = try readJSONArgument(value ?? "null", as: "the value").bytes
-        try await options.postCompletion("/api/signals/\(name.urlEscaped)", body) {
+        let body = try readJSONArgument(value ?? "null", describedAs: "the value").bytes
+        try await options.postCompletion(to: "/api/signals/\(name.urlEscaped)", body: body) {
             $0.recorded ? "Signal \(name) sent." : "Signal \(name) was already sent; the new value was ignored."
         }
     }
@@ -41,16 +41,16 @@ struct ApproveCommand: AsyncParsableCommand {
     @Argument(help: .taskID)
     var id: String
 
-    @Argument(help: .jsonHelp("The task's result"))
+    @Argument(help: .jsonHelp(describing: "The task's result"))
     var result: String?
 
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let body = JSONFields("result", try readJSONArgument(result ?? "null", as: "the result")).bytes
-        let id = try await options.cluster.makeClient().resolveTaskID(id)
-        try await options.postCompletion("/api/tasks/\(id)/complete", body) {
-            $0.confirmationMessage(after: "approved")
+        let body = JSONFields("result", try readJSONArgument(result ?? "null", describedAs: "the result")).bytes
+        let id = try await options.cluster.makeClient().resolveTaskID(fullOrShort: id)
+        try await options.postCompletion(to: "/api/tasks/\(id)/complete", body: body) {
+            $0.confirmationMessage(forAction: "approved")
         }
     }
 }
@@ -72,15 +72,15 @@ struct RejectCommand: AsyncParsableCommand {
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let id = try await options.cluster.makeClient().resolveTaskID(id)
-        try await options.postCompletion("/api/tasks/\(id)/fail", JSONFields("message", message).bytes) {
-            $0.confirmationMessage(after: "rejected")
+        let id = try await options.cluster.makeClient().resolveTaskID(fullOrShort: id)
+        try await options.postCompletion(to: "/api/tasks/\(id)/fail", body: JSONFields("message", message).bytes) {
+            $0.confirmationMessage(forAction: "rejected")
         }
     }
 }
 
 extension ExternalCompletionDocument {
-    fileprivate func confirmationMessage(after action: String) -> String {
+    fileprivate func confirmationMessage(forAction action: String) -> String {
         recorded
             ? "Task \(id) \(action); its status is now \(status)."
             : "Task \(id) has already finished (\(status)); nothing was changed."
@@ -88,7 +88,9 @@ extension ExternalCompletionDocument {
 }
 
 extension CommonOptions {
-    fileprivate func postCompletion(_ path: String, _ body: [UInt8], _ message: (ExternalCompletionDocument) -> String)
+    fileprivate func postCompletion(
+        to path: String, body: [UInt8], makeMessage message: (ExternalCompletionDocument) -> String
+    )
         async throws
     {
         let (document, response) = try await cluster.makeClient().request(

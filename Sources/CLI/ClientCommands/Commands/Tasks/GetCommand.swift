@@ -17,7 +17,7 @@ struct GetCommand: AsyncParsableCommand {
 
     @Option(
         help: .timeHelp("Show the task as it was at this time: 5m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
-        transform: OptionValue.parsePastTimeOrSeconds)
+        transform: OptionValue.parseTimeOrAgeAllowingBareSeconds)
     var at: Timestamp?
 
     @OptionGroup var options: CommonOptions
@@ -28,21 +28,21 @@ struct GetCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try options.cluster.makeClient()
-        let id = try await client.resolveTaskID(id)
-        if result { return try await client.waitAndPrintResult(of: id, asTask: options.json) }
+        let id = try await client.resolveTaskID(fullOrShort: id)
+        if result { return try await client.waitAndPrintResult(of: id, printsWholeTask: options.json) }
         if wait {
             let (task, body) = try await client.waitForOutcome(of: id)
-            return options.printTask(task, body: body)
+            return options.printTask(task, responseBody: body)
         }
-        let target = requestTarget("/api/tasks/\(id)", queryItems([("at", at?.rfc3339)]))
+        let target = requestTarget(path: "/api/tasks/\(id)", query: queryItems([("at", at?.rfc3339)]))
         let (task, response) = try await client.request(.get, target, as: TaskDocument.self)
-        options.printTask(task, body: response.body)
+        options.printTask(task, responseBody: response.body)
     }
 }
 
 extension CommonOptions {
-    func printTask(_ task: TaskDocument, body: [UInt8]) {
-        guard !json else { return ApusClientCommands.printJSON(body) }
+    func printTask(_ task: TaskDocument, responseBody: [UInt8]) {
+        guard !json else { return ApusClientCommands.printJSON(responseBody) }
         ApusClientCommands.printOutput(TaskReport(task: task).renderLines(terminal: .output))
     }
 }
@@ -50,18 +50,18 @@ extension CommonOptions {
 extension ClusterClient {
     /// Waits for a task and prints its result. Throws unless the task completes.
     ///
-    /// - Parameter asTask: If true, prints the whole task document instead, even if the task did not complete.
-    func waitAndPrintResult(of id: TaskID, asTask: Bool) async throws {
+    /// - Parameter printsWholeTask: If true, prints the whole task document instead, even if the task did not complete.
+    func waitAndPrintResult(of id: TaskID, printsWholeTask: Bool) async throws {
         let (task, body) = try await waitForOutcome(of: id)
-        if asTask { printJSON(body) }
+        if printsWholeTask { printJSON(body) }
         guard task.status == "completed" else {
             let outcome = task.status == "cancelled" ? "was cancelled" : task.status
             throw CommandFailure("task \(id) \(outcome)" + (task.error.map { ": \($0.summaryLine)" } ?? ""))
         }
-        // The API reports both a null result and an unavailable one as null, but only the former is 4 bytes long.
+        // The API reports an unavailable result as null. A result that really is `null` has a size of exactly 4 bytes.
         if task.result == nil, let bytes = task.resultBytes, bytes != 4 {
             throw CommandFailure("task \(id) completed, but its result is unavailable; see `\(programName) get \(id)`")
         }
-        if !asTask { printJSON(task.result?.bytes ?? Array("null".utf8)) }
+        if !printsWholeTask { printJSON(task.result?.bytes ?? Array("null".utf8)) }
     }
 }

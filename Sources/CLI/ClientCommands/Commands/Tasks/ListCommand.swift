@@ -18,9 +18,10 @@ struct ListCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try options.cluster.makeClient()
-        var query = try await filter.resolvedQuery(client)
+        var query = try await filter.queryWithResolvedWorkflowID(using: client)
         if awaitingApproval { query.append(URLQueryItem(name: "awaiting_approval", value: "true")) }
-        let (page, json) = try await client.fetchList("/api/tasks", query, limit: limit, as: TaskListDocument.self)
+        let (page, json) = try await client.fetchAndMergePages(
+            "/api/tasks", filter: query, limit: limit, as: TaskListDocument.self)
         if options.json { return printJSON(json) }
 
         var table = Table(columns: [
@@ -35,10 +36,10 @@ struct ListCommand: AsyncParsableCommand {
                 awaitingApproval ? "awaiting approval" : task.waiting.flatMap { WaitReason(name: $0)?.displayName }
             return [
                 Table.Cell(task.id.description),
-                Table.Cell(statusText(task.status), TaskReport.color(forStatus: task.status)),
+                Table.Cell(statusDisplayText(task.status), TaskReport.color(forStatus: task.status)),
                 Table.Cell(truncateText(task.taskType, to: 20)), Table.Cell(truncateText(task.queue, to: 16)),
                 Table.Cell(task.priority),
-                Table.Cell(truncateText(task.worker ?? "", to: 16)), Table.Cell(formatAge(seconds)),
+                Table.Cell(truncateText(task.worker ?? "", to: 16)), Table.Cell(formatAge(seconds: seconds)),
                 Table.Cell(reason ?? truncateText(task.error?.summaryLine ?? "", to: 24)),
             ]
         }

@@ -10,17 +10,18 @@ struct RetryCommand: AsyncParsableCommand {
     @Argument(help: .taskID)
     var id: String
 
-    @Option(help: .jsonHelp("A new payload", default: "unchanged"))
+    @Option(help: .jsonHelp(describing: "A new payload", default: "unchanged"))
     var payload: String?
 
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let body = try payload.map { JSONFields("payload", try readJSONArgument($0, as: "the payload")).bytes }
+        let body = try payload.map { JSONFields("payload", try readJSONArgument($0, describedAs: "the payload")).bytes }
         let client = try options.cluster.makeClient()
-        let id = try await client.resolveTaskID(id)
+        let id = try await client.resolveTaskID(fullOrShort: id)
         let (task, response) = try await client.request(
             .post, "/api/tasks/\(id)/retry", body: body, as: TaskDocument.self)
-        options.printResponse(response, orMessage: "Task \(id) is \(statusText(task.status)) again (run \(task.run)).")
+        options.printResponse(
+            response, orMessage: "Task \(id) is \(statusDisplayText(task.status)) again (run \(task.run)).")
     }
 }

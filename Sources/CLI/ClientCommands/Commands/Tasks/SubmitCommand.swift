@@ -18,7 +18,7 @@ struct SubmitCommand: AsyncParsableCommand {
     @Argument(help: "The task type, such as echo, sleep or email.")
     var type: String
 
-    @Argument(help: .jsonHelp("The payload"))
+    @Argument(help: .jsonHelp(describing: "The payload"))
     var payload: String?
 
     @OptionGroup(title: "Task options") var options: TaskOptions
@@ -53,27 +53,27 @@ struct SubmitCommand: AsyncParsableCommand {
             throw CommandFailure(
                 "--count must be between \(Self.countRange.lowerBound) and \(Self.countRange.upperBound), got \(count)")
         }
-        var task = try options.taskFields(type, payload: payload)
+        var task = try options.taskFields(taskType: type, payload: payload)
         let client = try output.cluster.makeClient()
         var parents: [TaskID] = []
-        for id in timing.dependsOn { parents.append(try await client.resolveTaskID(id)) }
+        for id in timing.dependsOn { parents.append(try await client.resolveTaskID(fullOrShort: id)) }
         timing.addFields(to: &task, parents: parents)
         deduplication.addFields(to: &task)
         if count == 1 {
-            try await submitOne(task.bytes, client)
+            try await submitSingleTask(json: task.bytes, using: client)
         } else {
-            try await submitMany(RawJSON(task.bytes), client)
+            try await submitCopies(of: RawJSON(task.bytes), using: client)
         }
     }
 
-    private func submitOne(_ task: [UInt8], _ client: ClusterClient) async throws {
+    private func submitSingleTask(json task: [UInt8], using client: ClusterClient) async throws {
         let (accepted, response) = try await client.request(
             .post, "/api/tasks", body: task, timeout: .seconds(30), as: AcceptedDocument.self)
-        if result { return try await client.waitAndPrintResult(of: accepted.id, asTask: json) }
+        if result { return try await client.waitAndPrintResult(of: accepted.id, printsWholeTask: json) }
         output.printResponse(response, orLines: Self.renderLines(of: accepted))
         guard wait else { return }
         let (document, body) = try await client.waitForOutcome(of: accepted.id)
-        output.printTask(document, body: body)
+        output.printTask(document, responseBody: body)
         if document.status != "completed" { throw ExitCode(1) }
     }
 
@@ -82,13 +82,13 @@ struct SubmitCommand: AsyncParsableCommand {
         let replicas = task.durability.holders.filter { $0 != task.node }
         let replication = replicas.isEmpty ? "not replicated" : "replicated to " + replicas.joined(separator: ", ")
         let note = task.durability.level == "degraded" ? " (degraded: fewer replicas than configured)" : ""
-        return ["\(task.id)  \(statusText(task.status)) on \(task.node), \(replication)\(note)"]
+        return ["\(task.id)  \(statusDisplayText(task.status)) on \(task.node), \(replication)\(note)"]
             + (task.isCoalesced == true ? ["Merged into an existing task with the same deduplication key."] : [])
     }
 
     private var showsProgress: Bool { !json && Terminal.output.isInteractive }
 
-    private func submitMany(_ task: RawJSON, _ client: ClusterClient) async throws {
+    private func submitCopies(of task: RawJSON, using client: ClusterClient) async throws {
         let startTime = ContinuousClock.now
         let progress = ProgressLine()
         var ids: [TaskID] = []
@@ -101,7 +101,7 @@ struct SubmitCommand: AsyncParsableCommand {
             let tasks = Array(repeating: task, count: min(size, count - start))
             var target = client
             if let node = client.nodes.dropFirst(batchIndex % max(1, client.nodes.count)).first,
-                await ClusterClient.isNodeReady(node)
+                await ClusterClient.isNodeReady(at: node)
             {
                 target = ClusterClient(nodes: [node])
             }
@@ -111,7 +111,7 @@ struct SubmitCommand: AsyncParsableCommand {
             if json { printJSON(response.body) }
             for case .accepted(let id) in batch.results { ids.append(id) }
             for case .rejected(let problem) in batch.results {
-                rejected[problem.message(arguments: CommandLine.arguments), default: 0] += 1
+                rejected[problem.errorMessage(commandLineArguments: CommandLine.arguments), default: 0] += 1
             }
             if let durability = batch.durability { durabilityLevels.insert(durability) }
             if showsProgress { await progress.show("Submitted \(start + tasks.count) of \(count)") }
@@ -119,19 +119,20 @@ struct SubmitCommand: AsyncParsableCommand {
         await progress.finish()
         if !json {
             let levels = durabilityLevels.isEmpty ? "" : " (\(durabilityLevels.sorted().joined(separator: ", ")))"
-            let elapsed = formatDuration(ContinuousClock.now - startTime, digits: 2)
+            let elapsed = formatDuration(ContinuousClock.now - startTime, decimalPlaces: 2)
             printOutput("Submitted \(pluralize(ids.count, "task")) in \(elapsed)\(levels).")
         }
         for (reason, times) in rejected.sorted(by: { $0.key < $1.key }) {
-            CommandFailure("\(pluralize(times, "task")) rejected: \(reason)").report(arguments: CommandLine.arguments)
+            CommandFailure("\(pluralize(times, "task")) rejected: \(reason)").printReport(
+                commandLineArguments: CommandLine.arguments)
         }
-        if wait { try await waitForAll(ids, client) }
+        if wait { try await waitForTasks(ids, using: client) }
         if ids.count < count { throw ExitCode(1) }
     }
 
-    /// Waits for all tasks and prints a summary. The duration comes from the tasks' own timestamps, because polling
-    /// them all takes longer.
-    private func waitForAll(_ ids: [TaskID], _ client: ClusterClient) async throws {
+    /// Waits for all tasks to finish, and prints a summary. The elapsed time is computed from the tasks' own
+    /// timestamps, so that it excludes the time spent polling.
+    private func waitForTasks(_ ids: [TaskID], using client: ClusterClient) async throws {
         let progress = ProgressLine()
         var outcomes: [String: Int] = [:]
         var first: Timestamp?
@@ -152,7 +153,8 @@ struct SubmitCommand: AsyncParsableCommand {
         if !json, !ids.isEmpty {
             let elapsedMilliseconds =
                 first.flatMap { first in last.map { max(0, $0.milliseconds - first.milliseconds) } } ?? 0
-            printOutput("Finished in \(formatDuration(.milliseconds(elapsedMilliseconds), digits: 2)): \(summary).")
+            printOutput(
+                "Finished in \(formatDuration(.milliseconds(elapsedMilliseconds), decimalPlaces: 2)): \(summary).")
         }
         if outcomes.keys.contains(where: { $0 != "completed" }) { throw ExitCode(1) }
     }

@@ -6,15 +6,18 @@ import ArgumentParser
 /// fields.
 struct TimingOptions: ParsableArguments {
     @Option(
-        help: .durationHelp("Start the task after this delay, such as 30s or 5m."), transform: OptionValue.parseSeconds)
+        help: .durationHelp("Start the task after this delay, such as 30s or 5m."),
+        transform: OptionValue.parseDurationAsSeconds)
     var delay: Double?
 
     @Option(
         help: .timeHelp("Start the task at this time: '2030-01-31 09:00' (local time) or RFC 3339."),
-        transform: OptionValue.parseTime)
+        transform: OptionValue.parseAbsoluteTime)
     var runAt: Timestamp?
 
-    @Option(help: .timeHelp("Expire the task if it has not started by this time."), transform: OptionValue.parseTime)
+    @Option(
+        help: .timeHelp("Expire the task if it has not started by this time."), transform: OptionValue.parseAbsoluteTime
+    )
     var expiresAt: Timestamp?
 
     @Option(
@@ -59,7 +62,7 @@ struct DeduplicationOptions: ParsableArguments {
 
     @Option(
         help: .durationHelp("How long the idempotency key is remembered. (default: 1d)"),
-        transform: OptionValue.parseSeconds)
+        transform: OptionValue.parseDurationAsSeconds)
     var idempotencyWindow: Double?
 
     @Option(
@@ -79,13 +82,13 @@ struct DeduplicationOptions: ParsableArguments {
             "With --on-repeat keep: merge submissions until the task starts, until it finishes, or for a duration. (default: start)",
             valueName: "start|end|duration"),
         transform: { (text: String) throws -> JSONValue in
-            text == "start" || text == "end" ? .string(text) : .number(try OptionValue.parseSeconds(text))
+            text == "start" || text == "end" ? .string(text) : .number(try OptionValue.parseDurationAsSeconds(text))
         })
     var uniqueUntil: JSONValue?
 
     @Option(
         help: .durationHelp("With --on-repeat replace: the longest time that new submissions can postpone the task."),
-        transform: OptionValue.parseSeconds)
+        transform: OptionValue.parseDurationAsSeconds)
     var uniqueAtMost: Double?
 
     @Option(
@@ -95,7 +98,7 @@ struct DeduplicationOptions: ParsableArguments {
 
     @Option(
         help: .durationHelp("With --on-repeat append: collect payloads in fixed time windows of this length."),
-        transform: OptionValue.parseSeconds)
+        transform: OptionValue.parseDurationAsSeconds)
     var uniqueAlign: Double?
 
     func validate() throws {

@@ -39,17 +39,18 @@ struct TaskFilter: ParsableArguments {
     @Option(
         help: .timeHelp(
             "Match tasks submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
-        transform: OptionValue.parsePastTime)
+        transform: OptionValue.parseTimeOrAge)
     var since: Timestamp?
 
-    @Option(help: .timeHelp("Match tasks submitted before this time."), transform: OptionValue.parsePastTime)
+    @Option(help: .timeHelp("Match tasks submitted before this time."), transform: OptionValue.parseTimeOrAge)
     var until: Timestamp?
 
     func validate() throws { try validateTimeRange(since: since, until: until) }
 
     var isEmpty: Bool { query.isEmpty && workflow == nil }
 
-    /// The parameters of `/api/tasks`, except for the workflow. They use the names and values that 1.2 nodes also accept.
+    /// The query parameters for `/api/tasks`, without the workflow filter. Their names and values are ones that nodes
+    /// of version 1.2 also accept.
     var query: [URLQueryItem] {
         queryItems([
             ("status", status?.replacing("running", with: "processing")), ("queue", queue), ("task_type", type),
@@ -59,21 +60,21 @@ struct TaskFilter: ParsableArguments {
     }
 
     /// Returns all query parameters. The workflow may be given by a short ID, which takes a request to resolve.
-    func resolvedQuery(_ client: ClusterClient) async throws -> [URLQueryItem] {
+    func queryWithResolvedWorkflowID(using client: ClusterClient) async throws -> [URLQueryItem] {
         guard let workflow else { return query }
-        let id = try await client.resolveWorkflowID(workflow)
+        let id = try await client.resolveWorkflowID(fullOrShort: workflow)
         return query + [URLQueryItem(name: "workflow", value: id.description)]
     }
 }
 
-/// Rejects an empty time range. With durations it is easy to swap the two ends.
+/// Throws unless `since` is earlier than `until`. The two are easy to swap when they are given as ages, such as `2h`.
 func validateTimeRange(since: Timestamp?, until: Timestamp?) throws {
     guard let since, let until, until <= since else { return }
     throw ValidationError("--since must be earlier than --until, as in `--since 2h --until 1h`")
 }
 
 extension URLComponents {
-    /// The path and query for an HTTP request. Foundation does not escape the plus sign, which servers decode as a
-    /// space.
+    /// The path and query for an HTTP request. Plus signs are escaped here, because Foundation leaves them unescaped
+    /// and servers decode them as spaces.
     var requestTarget: String { (string ?? path).replacing("+", with: "%2B") }
 }

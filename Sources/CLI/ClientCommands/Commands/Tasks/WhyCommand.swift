@@ -14,7 +14,7 @@ struct WhyCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try options.cluster.makeClient()
-        let id = try await client.resolveTaskID(id)
+        let id = try await client.resolveTaskID(fullOrShort: id)
         let (diagnosis, response) = try await client.request(
             .get, "/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
         options.printResponse(response, orLines: Self.renderLines(of: diagnosis))
@@ -22,23 +22,25 @@ struct WhyCommand: AsyncParsableCommand {
 
     static func renderLines(of diagnosis: TaskExplanationDocument) -> [String] {
         var fields: [(name: String, value: String?)] = [
-            ("status", statusText(diagnosis.status ?? "unknown")), ("owner", diagnosis.node),
+            ("status", statusDisplayText(diagnosis.status ?? "unknown")), ("owner", diagnosis.node),
             ("reason", substituteProgramName(in: diagnosis.detail)),
             ("until", diagnosis.until.map { LocalTime.format($0) }),
         ]
         // Nodes of version 1.2 report only the IDs of the blocking tasks.
-        let blockers = diagnosis.blockers?.map { describe($0) } ?? diagnosis.waitsFor.map { "task \($0)" }
+        let blockers = diagnosis.blockers?.map { describeBlocker($0) } ?? diagnosis.waitsFor.map { "task \($0)" }
         for blocker in blockers { fields.append(("blocker", blocker)) }
-        return fieldLines(fields)
+        return alignedFieldLines(fields)
     }
 
-    private static func describe(_ blocker: TaskExplanationDocument.Blocker) -> String {
+    private static func describeBlocker(_ blocker: TaskExplanationDocument.Blocker) -> String {
         let name = blocker.name ?? ""
         var subject = "\(blocker.kind) \(name)"
         var details: [String?] = []
         if blocker.kind == "task" {
             subject = blocker.id.map { "task \($0)" } ?? "a task that this token cannot read"
-            details = [blocker.name.map { "step \($0)" }, blocker.taskType, blocker.status.map { statusText($0) }]
+            details = [
+                blocker.name.map { "step \($0)" }, blocker.taskType, blocker.status.map { statusDisplayText($0) },
+            ]
         } else if blocker.kind == "limit", name == "queue_paused" {
             (subject, details) = ("queue \(blocker.queue ?? "")", ["paused"])
         } else if blocker.kind == "limit" {

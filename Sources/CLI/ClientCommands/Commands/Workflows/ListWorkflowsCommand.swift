@@ -18,10 +18,10 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
     @Option(
         help: .timeHelp(
             "Match workflows submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
-        transform: OptionValue.parsePastTimeOrSeconds)
+        transform: OptionValue.parseTimeOrAgeAllowingBareSeconds)
     var since: Timestamp?
 
-    @Option(help: .timeHelp("Match workflows submitted before this time."), transform: OptionValue.parsePastTime)
+    @Option(help: .timeHelp("Match workflows submitted before this time."), transform: OptionValue.parseTimeOrAge)
     var until: Timestamp?
 
     @Flag(
@@ -41,14 +41,14 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
             ("status", status), ("text", text), ("messages", messages.map { "\($0)" }),
             ("created_after", since?.rfc3339), ("created_before", until?.rfc3339),
         ])
-        let (page, json) = try await options.cluster.makeClient().fetchList(
-            "/api/workflows", query, limit: limit, as: WorkflowListDocument.self)
+        let (page, json) = try await options.cluster.makeClient().fetchAndMergePages(
+            "/api/workflows", filter: query, limit: limit, as: WorkflowListDocument.self)
         if options.json { return printJSON(json) }
         printOutput(Self.renderLines(of: page, at: .now, terminal: .output))
     }
 
-    /// Renders the list. On a terminal, a workflow's blocker is printed below its row, because the ID leaves too little
-    /// width. In a pipe, each workflow has one line.
+    /// Renders the list of workflows. On a terminal, the step that a workflow is waiting on is printed below its row,
+    /// because the ID column leaves too little width. In a pipe, each workflow has one line.
     static func renderLines(of page: WorkflowListDocument, at now: Timestamp, terminal: Terminal) -> [String] {
         guard !page.workflows.isEmpty else {
             return ["No workflows found."] + page.footerLines(pluralNoun: "workflows")
@@ -67,7 +67,8 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
             return [
                 Table.Cell(workflow.id.description),
                 Table.Cell(workflow.status, TaskReport.color(forStatus: workflow.status)),
-                Table.Cell(formatAge((now - workflow.createdAt).secondsValue)), Table.Cell(workflow.node ?? "-"),
+                Table.Cell(formatAge(seconds: (now - workflow.createdAt).secondsValue)),
+                Table.Cell(workflow.node ?? "-"),
                 Table.Cell(isScreen ? truncateText(name, to: 24) : name),
                 Table.Cell(workflow.steps.map { "\($0.completed)/\($0.total)" } ?? "-"), Table.Cell(blocker ?? "-"),
             ]

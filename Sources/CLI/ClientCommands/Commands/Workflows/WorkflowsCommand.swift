@@ -33,12 +33,12 @@ struct AddWorkflowStepsCommand: AsyncParsableCommand {
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let id = try await options.cluster.makeClient().resolveWorkflowID(id)
+        let id = try await options.cluster.makeClient().resolveWorkflowID(fullOrShort: id)
         let body = try WorkflowsCommand.readRequestBody(from: file)
         let (workflow, response) = try await options.cluster.makeClient().request(
             .post, "/api/workflows/\(id)/tasks", body: body, as: ExtendedWorkflowDocument.self)
         if options.json { return printJSON(response.body) }
-        // The response lists the steps of a group only if the request named them.
+        // The response may omit the steps of a group: it lists them only if the request named them.
         let refs = workflow.tasks.map(\.ref)
         guard refs.count <= 50 else {
             return printOutput("Steps added. Run `\(programName) workflows get \(id)` to see them.")
@@ -63,7 +63,7 @@ struct RetryWorkflowCommand: AsyncParsableCommand {
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let id = try await options.cluster.makeClient().resolveWorkflowID(id)
+        let id = try await options.cluster.makeClient().resolveWorkflowID(fullOrShort: id)
         let (workflow, response) = try await options.cluster.makeClient().request(
             .post, "/api/workflows/\(id)/retry", body: try requestBody(), timeout: .seconds(30),
             as: WorkflowDocument.self)
@@ -84,7 +84,8 @@ struct RetryWorkflowCommand: AsyncParsableCommand {
                 )
             }
             let (ref, value) = (String(text[..<sign]), String(text[sign...].dropFirst()))
-            steps.add(ref, JSONFields("payload", try readJSONArgument(value, as: "the payload for step \(ref)")))
+            steps.add(
+                ref, JSONFields("payload", try readJSONArgument(value, describedAs: "the payload for step \(ref)")))
         }
         return JSONFields("tasks", steps).bytes
     }
@@ -104,7 +105,7 @@ struct CancelWorkflowCommand: AsyncParsableCommand {
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let id = try await options.cluster.makeClient().resolveWorkflowID(id)
+        let id = try await options.cluster.makeClient().resolveWorkflowID(fullOrShort: id)
         let (workflow, response) = try await options.cluster.makeClient().request(
             .delete, "/api/workflows/\(id)", as: WorkflowDocument.self)
         if options.json { return printJSON(response.body) }
@@ -129,8 +130,8 @@ struct SubmitWorkflowCommand: AsyncParsableCommand {
 
     @OptionGroup var options: CommonOptions
 
-    /// The part of the response that is common to a new workflow and to one accepted earlier under the same idempotency
-    /// key.
+    /// The field that every successful submit response has, whether it describes a new workflow or one accepted earlier
+    /// under the same idempotency key.
     private struct SubmitResponse: Decodable { var id: TaskID }
 
     func run() async throws {
@@ -151,7 +152,7 @@ struct GetWorkflowCommand: AsyncParsableCommand {
     @OptionGroup var options: CommonOptions
 
     func run() async throws {
-        let id = try await options.cluster.makeClient().resolveWorkflowID(id)
+        let id = try await options.cluster.makeClient().resolveWorkflowID(fullOrShort: id)
         let (workflow, response) = try await options.cluster.makeClient().request(
             .get, "/api/workflows/\(id)", as: WorkflowDocument.self)
         if options.json { return printJSON(response.body) }
@@ -159,7 +160,7 @@ struct GetWorkflowCommand: AsyncParsableCommand {
     }
 }
 
-/// Formats the output of `workflow get ID`.
+/// Formats the output of `apus workflows get ID`.
 struct WorkflowText {
     var workflow: WorkflowDocument
 
@@ -195,7 +196,7 @@ struct WorkflowText {
             let awaited = task.dependsOn + (task.afterGroup.map { ["group \($0)"] } ?? [])
             return [
                 Table.Cell(task.ref), Table.Cell(task.role), Table.Cell(task.taskType),
-                Table.Cell(statusText(task.status), TaskReport.color(forStatus: task.status)),
+                Table.Cell(statusDisplayText(task.status), TaskReport.color(forStatus: task.status)),
                 Table.Cell(awaited.isEmpty ? "-" : awaited.joined(separator: ", ")),
                 Table.Cell(task.worker ?? "-"), Table.Cell(task.id.description),
             ]

@@ -14,21 +14,21 @@ public enum CancelDecision: Hashable, Sendable {
 extension TaskOwner {
     /// Cancels a task, or requests that its executor stop it.
     ///
-    /// - Parameter request: The effect `accepted(request)` follows once the decision is committed, except for
-    ///   `finished` and `unknown`.
+    /// - Parameter requestID: Identifies the `accepted` effect that is emitted once the change is committed. No effect
+    ///   is emitted if the result is `finished` or `unknown`.
     public mutating func cancel(
-        _ id: TaskID, request: UInt64, timestamp: Timestamp, into effects: inout [OwnerEffect]
+        _ id: TaskID, requestID: UInt64, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) -> CancelDecision {
         guard let index = ledgerIndex(of: id) else { return .unknown }
-        ensureRecovered(id, in: index)
+        recoverTaskIfNotYetScanned(id, inLedgerAt: index)
         guard let record = ledgers[index].primary.state[id] else { return .unknown }
         guard !record.status.isFinal else { return .finished }
-        defer { ledgers[index].deferUntilVisible(.accepted(request: request)) }
-        return cancelOrStop(record, in: index, timestamp: timestamp, into: &effects)
+        defer { ledgers[index].deferUntilVisibleToClients(.accepted(request: requestID)) }
+        return cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
     }
 
-    /// Returns whether a bulk cancel applies to the task. It skips workflows, finished tasks and tasks whose
-    /// cancellation is already requested.
+    /// Returns whether a bulk cancellation applies to the task. Bulk cancellations skip workflows, finished tasks and
+    /// tasks whose cancellation is already requested.
     public func isBulkCancellable(_ record: TaskRecord) -> Bool {
         !record.status.isFinal && !record.isCancelRequested && !record.spec.isWorkflow
     }
@@ -38,36 +38,39 @@ extension TaskOwner {
         case expired
     }
 
-    /// Cancels or expires a task. Every cancellation and expiry goes through this method: by ID, by filter, by a
-    /// schedule's `replace` policy, by a failing workflow, or by a deadline. All consequences follow from the committed
-    /// outcome.
-    mutating func cancelOrExpire(_ task: TaskRecord, as reason: Termination, in index: Int, _ timestamp: Timestamp) {
-        let at = ledgers[index].endTime(of: task, timestamp)
+    /// Finishes a task as cancelled or expired. Every cancellation and expiry goes through this method, whether it is
+    /// caused by a client, a schedule's `replace` policy, a failing workflow or a deadline. Dependent tasks and waiting
+    /// clients are updated once the outcome is committed.
+    mutating func cancelOrExpire(
+        _ task: TaskRecord, as reason: Termination, inLedgerAt index: Int, timestamp: Timestamp
+    ) {
+        let at = ledgers[index].orderedEndTime(of: task, timestamp: timestamp)
         appendEvent(
-            reason == .expired ? .expired(task.id, at: at) : .cancelled(task.id, at: at), in: index,
-            then: .ended(task.id))
+            reason == .expired ? .expired(task.id, at: at) : .cancelled(task.id, at: at), inLedgerAt: index,
+            afterCommit: .ended(task.id))
     }
 
-    mutating func cancelWorkflow(_ root: TaskRecord, in index: Int, timestamp: Timestamp) {
-        if !root.isCancelRequested { appendEvent(.cancelRequested(root.id, at: timestamp), in: index) }
+    mutating func cancelWorkflow(_ root: TaskRecord, inLedgerAt index: Int, timestamp: Timestamp) {
+        if !root.isCancelRequested { appendEvent(.cancelRequested(root.id, at: timestamp), inLedgerAt: index) }
         dirtyWorkflows.insert(root.id)
     }
 
-    /// Cancels an unfinished task without a lease, or requests cancellation of a leased task or a workflow.
-    mutating func cancelOrStop(
-        _ record: TaskRecord, in index: Int, timestamp: Timestamp, into effects: inout [OwnerEffect]
+    /// Cancels an unfinished task immediately if no executor holds it. For a leased task or a workflow, only requests
+    /// the cancellation.
+    mutating func cancelOrRequestStop(
+        _ record: TaskRecord, inLedgerAt index: Int, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) -> CancelDecision {
         let id = record.id
         if record.spec.isWorkflow {
-            cancelWorkflow(record, in: index, timestamp: timestamp)
+            cancelWorkflow(record, inLedgerAt: index, timestamp: timestamp)
             return .requested
         }
         guard let lease = record.lease else {
-            cancelOrExpire(record, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
             return .cancelled
         }
-        if !record.isCancelRequested { self.appendEvent(.cancelRequested(id, at: timestamp), in: index) }
-        leases.workers.queueNotification(id)
+        if !record.isCancelRequested { self.appendEvent(.cancelRequested(id, at: timestamp), inLedgerAt: index) }
+        leases.workers.queueWorkerNotification(about: id)
         effects.append(
             .stop(AttemptID(ledger: ledgers[index].primary.id, id: id, token: lease.token), at: lease.holder))
         return .requested

@@ -12,8 +12,8 @@ public enum TaskChange: Hashable, Sendable {
     case purge
     /// Finishes a task that waits for a client. See `TaskOwner+ExternalCompletion.swift`.
     case completeExternally(ExternalCompletion, FencingToken)
-    /// Starts a new run with new payloads. Each payload names a workflow step by its ref, or has an empty ref for a
-    /// single task.
+    /// Starts a new run with replacement payloads. For a workflow, each payload's `ref` names a step. For a single
+    /// task, the `ref` is empty.
     case retryWithPayloads([NewPayload])
 }
 
@@ -27,7 +27,7 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case ended
     /// The task has not finished, so it can be neither retried nor purged.
     case notEnded
-    /// The task has completed. To run it again, the client must submit it again.
+    /// The task has completed successfully and cannot be retried. The client must submit a new task instead.
     case completed
     /// The task finished without failing, so it is not a dead letter.
     case notDeadLetter
@@ -35,8 +35,8 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case wouldExpire
     /// The node has no capacity for another unfinished task.
     case full
-    /// The task's outcome is not committed yet, or its former executor may still start it. The request can be retried
-    /// shortly.
+    /// The change cannot be applied yet, because the task's outcome is not committed or a former executor may still
+    /// start the task. The client can retry the request shortly.
     case unsettled
     /// The task is a workflow, or belongs to an unfinished workflow.
     case inWorkflow
@@ -48,9 +48,10 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case notRetryable
     /// A new payload names a step that does not exist or has not failed.
     case noSuchFailedStep
-    /// The step's workflow may have run compensations, and cannot be retried through this step.
+    /// The step cannot be retried, because its workflow may already have run compensations that undid earlier steps.
     case compensated
-    /// A newer task has replaced this task: a later `replace` submission, signal or run of its workflow.
+    /// The task cannot be retried, because it was replaced by a later `replace` submission, a later signal, or a later
+    /// run of its workflow.
     case superseded
     /// The capacity for signals and files is used up.
     case storageFull
@@ -68,57 +69,64 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
 extension TaskOwner {
     /// Applies a client's change to a task, or returns why the change was rejected.
     ///
-    /// - Parameter request: If the result is `done`, the effect `accepted(request)` follows once the change is
-    ///   committed.
+    /// - Parameter requestID: If the result is `done`, identifies the `accepted` effect that is emitted once the change
+    ///   is committed.
     public mutating func applyChange(
-        _ requestedChange: TaskChange, for id: TaskID, request: UInt64, at now: Instant, timestamp: Timestamp
+        _ requestedChange: TaskChange, for id: TaskID, requestID: UInt64, at now: Instant, timestamp: Timestamp
     ) -> TaskChangeDecision {
         guard let index = ledgerIndex(of: id) else { return .unknown }
-        ensureRecovered(id, in: index)
+        recoverTaskIfNotYetScanned(id, inLedgerAt: index)
         guard let record = ledgers[index].primary.state[id] else { return .unknown }
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
         let decision =
             switch requestedChange {
             case .change(let priority, let delay):
-                changePriorityOrDelay(record, priority, delay, in: index, at: now, timestamp)
+                changePriorityOrDelay(
+                    of: record, priority: priority, delayMilliseconds: delay, inLedgerAt: index, at: now,
+                    timestamp: timestamp)
             case .retry where record.spec.isWorkflow: TaskChangeDecision.inWorkflow
-            case .retry: retry(record, with: [], in: index, at: now, timestamp)
-            case .retryWithPayloads(let payloads): retry(record, with: payloads, in: index, at: now, timestamp)
-            case .purge: purge(record, in: index)
+            case .retry: retry(record, with: [], inLedgerAt: index, at: now, timestamp: timestamp)
+            case .retryWithPayloads(let payloads):
+                retry(record, with: payloads, inLedgerAt: index, at: now, timestamp: timestamp)
+            case .purge: purgeDeadLetter(record, inLedgerAt: index)
             case .completeExternally(let completion, let token):
-                completeExternally(completion, under: token, for: record, in: index, at: now, timestamp)
+                completeExternally(
+                    completion, token: token, for: record, inLedgerAt: index, at: now, timestamp: timestamp)
             }
-        if decision == .done { ledgers[index].deferUntilVisible(.accepted(request: request)) }
+        if decision == .done { ledgers[index].deferUntilVisibleToClients(.accepted(request: requestID)) }
         return decision
     }
 
-    private func taskChangeRejection(for record: TaskRecord, delay: UInt64?, at now: Instant) -> TaskChangeDecision? {
+    private func taskChangeRejection(for record: TaskRecord, newDelayMilliseconds: UInt64?, at now: Instant)
+        -> TaskChangeDecision?
+    {
         if record.spec.isWorkflow { return .inWorkflow }
         if record.status == .processing { return .running }
         if record.status.isFinal { return .ended }
         if leases.revoked[record.id] != nil { return .unsettled }
-        if record.isSuspended, delay == nil { return nil }
-        let due = delay.map { now + .milliseconds(Int64($0)) } ?? record.due
+        if record.isSuspended, newDelayMilliseconds == nil { return nil }
+        let due = newDelayMilliseconds.map { now + .milliseconds(Int64($0)) } ?? record.due
         if let due, let expires = record.expires, due >= expires { return .wouldExpire }
         return nil
     }
 
     private mutating func changePriorityOrDelay(
-        _ record: TaskRecord, _ priority: Priority?, _ delay: UInt64?, in index: Int, at now: Instant,
-        _ timestamp: Timestamp
+        of record: TaskRecord, priority: Priority?, delayMilliseconds delay: UInt64?, inLedgerAt index: Int,
+        at now: Instant,
+        timestamp: Timestamp
     ) -> TaskChangeDecision {
-        if let rejection = taskChangeRejection(for: record, delay: delay, at: now) { return rejection }
+        if let rejection = taskChangeRejection(for: record, newDelayMilliseconds: delay, at: now) { return rejection }
         let due = delay.map { $0 == 0 && !record.isSuspended ? nil : now + .milliseconds(Int64($0)) } ?? record.due
         self.appendEvent(
-            .changed(record.id, priority ?? record.spec.priority, due: due, at: timestamp), in: index)
+            .changed(record.id, priority ?? record.spec.priority, due: due, at: timestamp), inLedgerAt: index)
         guard let changed = ledgers[index].primary.state[record.id], changed.status == record.status else {
             return .done
         }
         switch changed.status {
         case .pending:
-            decrementReadyCount(for: record, in: index)
-            scheduler.ready.remove(readyItem(for: record, in: ledgers[index].primary.id))
-            addToReadyQueue(changed, in: index)
+            decrementReadyCount(for: record, inLedgerAt: index)
+            scheduler.ready.remove(readyQueueItem(for: record, in: ledgers[index].primary.id))
+            addToReadyQueue(changed, inLedgerAt: index)
         case .scheduled:
             if let due { ledgers[index].setTimer(at: due, for: record.id) }
         case .blocked:

@@ -6,7 +6,8 @@ struct ParentTracker: Sendable {
     /// A parent task, on any node, that tasks of this node wait for.
     private struct AwaitedParent: Sendable {
         var children: Set<TaskID> = []  // Bound: one entry per unfinished task.
-        /// When the parent is polled next. A `Poll` with a different time is stale.
+        /// The time at which the parent's outcome is next polled. Any entry for this parent in `polls` with a different
+        /// time is stale.
         var pollAt: Instant
         /// The number of consecutive lookups in which no node knew the parent.
         var notFoundCount = 0
@@ -23,13 +24,14 @@ struct ParentTracker: Sendable {
     /// A pass that makes all scheduled polls due immediately after a view change, because the parents may have new
     /// owners.
     private struct Rescan: Sendable {
-        /// The latest poll time to include. Polls scheduled after the rescan started have later times.
+        /// The latest poll time that the rescan covers. Polls that are scheduled after the rescan started fall after
+        /// this time.
         let end: Instant
         var last: Poll?
     }
 
     private var awaited: [TaskID: AwaitedParent] = [:]  // Bound: one entry per parent of an unfinished task.
-    private var polls = SortedChunks<Poll>()  // Bound: the size of `awaited`.
+    private var polls = SortedChunks<Poll>()  // Bound: one entry per awaited parent.
     private var rescan: Rescan?
 
     var isRescanning: Bool { rescan != nil }
@@ -40,7 +42,7 @@ struct ParentTracker: Sendable {
     mutating func addChildren(_ children: some Sequence<TaskID>, of parent: TaskID) {
         if awaited[parent] == nil {
             awaited[parent] = AwaitedParent(pollAt: .zero)
-            schedulePoll(parent, at: .zero)
+            schedulePoll(of: parent, at: .zero)
         }
         awaited[parent]?.children.formUnion(children)
     }
@@ -54,11 +56,14 @@ struct ParentTracker: Sendable {
 
     /// Stops tracking a parent, and returns the children that waited for it.
     @discardableResult
-    mutating func remove(_ parent: TaskID) -> Set<TaskID> { awaited.removeValue(forKey: parent)?.children ?? [] }
+    mutating func removeParentReturningChildren(_ parent: TaskID) -> Set<TaskID> {
+        awaited.removeValue(forKey: parent)?.children ?? []
+    }
 
     func hasDuePolls(at now: Instant) -> Bool { isRescanning || polls.first.map { $0.at <= now } ?? false }
 
-    /// Returns the next parent whose poll is due. The caller must remove the parent or schedule its next poll.
+    /// Removes the next due poll, and returns the parent task to poll with its waiting children. Returns nil if no poll
+    /// is due. The caller must then remove the parent or schedule its next poll.
     mutating func takeNextDuePoll(at now: Instant) -> (parent: TaskID, children: Set<TaskID>)? {
         while let poll = polls.first, poll.at <= now {
             _ = polls.popFirst()
@@ -68,12 +73,13 @@ struct ParentTracker: Sendable {
         return nil
     }
 
-    mutating func scheduleNextPoll(_ parent: TaskID, at now: Instant) {
+    mutating func scheduleNextPoll(of parent: TaskID, at now: Instant) {
         // Add a nanosecond during a rescan, so that the new poll falls after the rescan's end.
-        schedulePoll(parent, at: now + Limits.parentPollInterval + .nanoseconds(isRescanning ? 1 : 0))
+        schedulePoll(of: parent, at: now + Limits.parentPollInterval + .nanoseconds(isRescanning ? 1 : 0))
     }
 
-    /// Starts a rescan that polls every parent again. There may be a million parents, so each turn handles a part.
+    /// Starts making every parent's poll due immediately. There may be a million parents, so `continueRescan` does the
+    /// work in batches.
     mutating func startRescan(at now: Instant) {
         if !awaited.isEmpty { rescan = Rescan(end: now + Limits.parentPollInterval) }
     }
@@ -93,29 +99,30 @@ struct ParentTracker: Sendable {
                 waiting.notFoundCount == 0
             else { continue }
             polls.remove(at: position)
-            schedulePoll(poll.parent, at: .zero)
+            schedulePoll(of: poll.parent, at: .zero)
         }
     }
 
-    private mutating func schedulePoll(_ parent: TaskID, at: Instant) {
+    private mutating func schedulePoll(of parent: TaskID, at: Instant) {
         awaited[parent]?.pollAt = at
         polls.insert(Poll(at: at, parent: parent))
     }
 
-    /// Makes a parent's poll due after its outcome was committed on this node, so that the next turn updates its
-    /// children.
-    mutating func handleLocalOutcome(_ id: TaskID) { if awaited[id] != nil { schedulePoll(id, at: .zero) } }
+    /// Makes a parent's poll due immediately if any task waits for that parent. Called when the parent's outcome is
+    /// committed on this node, so that its children are updated promptly.
+    mutating func pollImmediatelyIfAwaited(_ id: TaskID) { if awaited[id] != nil { schedulePoll(of: id, at: .zero) } }
 
-    /// Records that no node knows the parent, and schedules an early poll unless the limit is reached.
+    /// Records that no node knows the parent task. Schedules an early poll, unless the parent has now been missing
+    /// `Limits.parentNotFoundLimit` times in a row.
     ///
     /// - Returns: Whether the parent is now considered lost.
-    mutating func recordNotFound(_ parent: TaskID, at now: Instant) -> Bool {
+    mutating func recordMissAndCheckIfLost(parent: TaskID, at now: Instant) -> Bool {
         guard let misses = awaited[parent]?.notFoundCount else { return false }
         if misses + 1 >= Limits.parentNotFoundLimit { return true }
         awaited[parent]?.notFoundCount += 1
-        schedulePoll(parent, at: now + Limits.parentNotFoundRetryInterval)
+        schedulePoll(of: parent, at: now + Limits.parentNotFoundRetryInterval)
         return false
     }
 
-    mutating func recordFound(_ parent: TaskID) { awaited[parent]?.notFoundCount = 0 }
+    mutating func resetNotFoundCount(of parent: TaskID) { awaited[parent]?.notFoundCount = 0 }
 }

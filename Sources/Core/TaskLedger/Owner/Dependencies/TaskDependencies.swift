@@ -3,11 +3,11 @@ public import ApusPrimitives
 /// The parent tasks that a task waits for, and its policy for parents that do not complete.
 public struct TaskDependencies: Hashable, Sendable {
     public enum FailurePolicy: UInt8, Sendable, CaseIterable {
-        /// The task fails, and becomes a dead letter, as soon as too many parents have finished unsuccessfully.
+        /// The task fails and becomes a dead letter as soon as the required number of parents can no longer complete.
         case fail = 1
         /// The task runs when all parents have finished, regardless of their outcomes.
         case run
-        /// The task is cancelled as soon as too many parents have finished unsuccessfully.
+        /// The task is cancelled as soon as the required number of parents can no longer complete.
         case cancel
 
         /// The policy's name in the API.
@@ -38,7 +38,7 @@ public struct TaskDependencies: Hashable, Sendable {
     /// Removes repeated parents and their outcomes, keeping the first occurrence.
     ///
     /// - Parameter outcomes: The parents' outcomes in the same order. Left unchanged if the counts differ.
-    public mutating func removeDuplicateParents(_ outcomes: inout [ParentOutcome?]) {
+    public mutating func removeDuplicateParents(andTheirOutcomes outcomes: inout [ParentOutcome?]) {
         guard Set(parents).count < parents.count else { return }
         let areKnown = outcomes.count == parents.count
         var seen: Set<TaskID> = []
@@ -56,7 +56,8 @@ public struct ParentOutcome: Hashable, Sendable {
         case failed
         case cancelled
         case expired
-        /// The outcome is unknown, because its `result_ttl` expired before the waiting task's owner received it.
+        /// The parent's outcome is unknown, because the parent's `result_ttl` expired before the owner of the waiting
+        /// task received the outcome.
         case lost
 
         /// The outcome's name in the API.

@@ -28,8 +28,8 @@ public import ApusPrimitives
 ///
 /// A nested workflow watches the task that started it in the same way, and is cancelled if that task ends first.
 extension TaskOwner {
-    /// Returns whether `takeParentsToPoll` has work to do. Returns false while a ledger is congested; each commit
-    /// triggers another turn.
+    /// Returns whether `takeParentsToPoll` has work to do. Returns false while any ledger has too many uncommitted
+    /// entries. The caller checks again after each commit.
     public func hasDueParentPolls(at now: Instant) -> Bool { !isCongested && parents.hasDuePolls(at: now) }
 
     private var isCongested: Bool { ledgers.contains(where: \.primary.isCongested) }
@@ -45,18 +45,21 @@ extension TaskOwner {
             let (parent, children) = parents.takeNextDuePoll(at: now)
         {
             guard children.contains(where: { isWaiting($0, for: parent) }) else {
-                parents.remove(parent)
+                parents.removeParentReturningChildren(parent)
                 continue
             }
             if let record = task(parent) {
                 if isVisible(record), !isInRetryingWorkflow(record), let outcome = record.outcome {
-                    guard handleParentOutcome(parent, outcome, timestamp: timestamp, budget: &budget) else { break }
+                    guard
+                        tryRecordOutcomeInAllChildren(
+                            ofParent: parent, outcome: outcome, timestamp: timestamp, budget: &budget)
+                    else { break }
                     continue
                 }
             } else {
                 remoteParents.append(parent)
             }
-            parents.scheduleNextPoll(parent, at: now)
+            parents.scheduleNextPoll(of: parent, at: now)
         }
         return remoteParents
     }
@@ -67,9 +70,10 @@ extension TaskOwner {
     }
 
     /// Records a parent's outcome in the tasks of this node that wait for it.
-    public mutating func handleParentOutcome(_ parent: TaskID, _ outcome: ParentOutcome, timestamp: Timestamp) {
+    public mutating func recordOutcomeInChildren(ofParent parent: TaskID, outcome: ParentOutcome, timestamp: Timestamp)
+    {
         var budget = parentOutcomeBudget
-        _ = handleParentOutcome(parent, outcome, timestamp: timestamp, budget: &budget)
+        _ = tryRecordOutcomeInAllChildren(ofParent: parent, outcome: outcome, timestamp: timestamp, budget: &budget)
     }
 
     /// Records a parent's outcome in as many children as the budget allows.
@@ -78,30 +82,31 @@ extension TaskOwner {
     /// are updated after the parent is polled again.
     ///
     /// - Returns: Whether all children were updated.
-    private mutating func handleParentOutcome(
-        _ parent: TaskID, _ outcome: ParentOutcome, timestamp: Timestamp, budget: inout Bound.Budget
+    private mutating func tryRecordOutcomeInAllChildren(
+        ofParent parent: TaskID, outcome: ParentOutcome, timestamp: Timestamp, budget: inout Bound.Budget
     ) -> Bool {
-        var remaining = parents.remove(parent).sorted()[...]
+        var remaining = parents.removeParentReturningChildren(parent).sorted()[...]
         while let child = remaining.first {
             guard isWaiting(child, for: parent), let index = ledgerIndex(of: child) else {
                 remaining.removeFirst()
                 continue
             }
-            guard !ledgers[index].primary.isCongested, budget.reserve(outcome.cost) else { break }
+            guard !ledgers[index].primary.isCongested, budget.tryReserve(bytes: outcome.cost) else { break }
             remaining.removeFirst()
             if let root = ledgers[index].primary.state[child], root.spec.isWorkflow {
-                // A client may retry a workflow whose starting task has failed with it.
+                // Do not cancel a retried nested workflow because its starting task failed: that failure may stem from
+                // the workflow's own earlier run.
                 let isOrphaned = root.run == 1 || outcome.end == .cancelled || outcome.end == .expired
-                if isOrphaned { cancelWorkflow(root, in: index, timestamp: timestamp) }
+                if isOrphaned { cancelWorkflow(root, inLedgerAt: index, timestamp: timestamp) }
                 continue
             }
-            appendEvent(.dependencyEnded(child, parent, outcome, at: timestamp), in: index)
+            appendEvent(.dependencyEnded(child, parent, outcome, at: timestamp), inLedgerAt: index)
             guard let record = ledgers[index].primary.state[child] else { continue }
             if record.needsExpiryTime { ledgers[index].setTimer(at: record.enqueuedAt, for: child) }
             if record.awaitsGroup, let root = record.spec.workflow?.workflow { dirtyWorkflows.insert(root) }
             guard record.status.isFinal else { continue }
             uncommittedOutcomes.insert(child)
-            ledgers[index].deferUntilVisible(.ended(child))
+            ledgers[index].deferUntilVisibleToClients(.ended(child))
         }
         if !remaining.isEmpty { parents.addChildren(remaining, of: parent) }
         return remaining.isEmpty
@@ -111,26 +116,29 @@ extension TaskOwner {
         Bound(count: settings.tasksPerStep, bytes: Limits.parentOutcomeBytesPerStep).budget
     }
 
-    /// Handles a lookup in which every node that might know the parent responded that it does not.
+    /// Handles a lookup in which no node knew the parent task. After several such lookups in a row, records the parent
+    /// as lost in its children.
     public mutating func handleParentNotFound(_ parent: TaskID, at now: Instant, timestamp: Timestamp) {
         guard !awaitsRestoredParents(at: now) else { return }
-        guard task(parent) == nil, parents.recordNotFound(parent, at: now) else { return }
-        handleParentOutcome(parent, ParentOutcome(end: .lost), timestamp: timestamp)
+        guard task(parent) == nil, parents.recordMissAndCheckIfLost(parent: parent, at: now) else { return }
+        recordOutcomeInChildren(ofParent: parent, outcome: ParentOutcome(end: .lost), timestamp: timestamp)
     }
 
-    /// Resets the parent's count of misses, because some node has the parent or may have it.
-    public mutating func handleParentFound(_ parent: TaskID) { parents.recordFound(parent) }
+    /// Resets the count of consecutive lookups that did not find the parent task. Called when some node has the parent
+    /// or may have it.
+    public mutating func resetNotFoundCount(ofParent parent: TaskID) { parents.resetNotFoundCount(of: parent) }
 }
 
 extension Limits {
-    /// How often a parent's owner is polled, because its registration of the waiting node may be lost.
+    /// The interval at which a node polls the owner of an unfinished parent task. The owner also sends a notification
+    /// when the parent finishes, but that notification can be lost.
     public static let parentPollInterval = Duration.seconds(5)
     /// The maximum number of parents in one poll request.
     public static let parentsPerPoll = 1000
-    /// The maximum bytes of parent outcomes that one step writes to children.
+    /// The maximum bytes of parent outcomes that are written to child tasks in one turn of the event loop.
     static let parentOutcomeBytesPerStep = 4 << 20
-    /// The number of consecutive misses after which a parent is lost. One miss is not enough, because the parent may be
-    /// moving between owners.
+    /// The number of consecutive unsuccessful lookups after which a parent task is considered lost. One lookup is not
+    /// enough, because the parent may be moving between owners.
     public static let parentNotFoundLimit = 3
     public static let parentNotFoundRetryInterval = Duration.seconds(1)
 }

@@ -8,15 +8,17 @@ public struct Assignment: Hashable, Sendable {
     public var spec: TaskSpec
     /// Whether the task must run alone on its node, because it may have crashed other nodes.
     public var isIsolated: Bool
-    /// The outcomes of the task's dependencies, in the order in which `spec` lists them.
+    /// The outcomes of the task's dependencies, in the order in which `spec` lists them. Nil for a dependency without a
+    /// recorded outcome.
     public var parents: [ParentOutcome?]
     /// The JSON checkpoint from an earlier attempt, or empty if there is none.
     public var checkpoint: [UInt8]
     /// Whether the process of an earlier attempt died. If the handler supports it, the task then runs in a subprocess.
     public var isSuspect: Bool
-    /// The tasks and signals that earlier attempts of this run have waited for.
+    /// The tasks and signals that earlier attempts waited for, since the task was submitted or last retried manually.
     public var awaited: [Awaited] = []
-    /// Whether a failure of this attempt is final. Also false if the owner runs a release that does not send this flag.
+    /// Whether the task has no retries left, so that a failure of this attempt is final. Always false if the owner runs
+    /// an older release that does not send this flag.
     public var isLastAttempt = false
 
     public init(

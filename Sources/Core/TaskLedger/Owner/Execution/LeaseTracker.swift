@@ -8,25 +8,26 @@ struct LeaseTracker: Sendable {
     var workers = WorkerLeaseTracker()
     /// The latest progress of running attempts. See `TaskOwner+Progress.swift`.
     var progress: [TaskID: (attempt: AttemptID, progress: TaskProgress)] = [:]  // Bound: one entry per unfinished task.
-    /// Leases that must be verified with their holders, because they were inherited or their grant may not have
-    /// arrived.
+    /// The leases whose holders must be queried to confirm that they have the task. These leases were granted before a
+    /// failover, or their grant message may not have arrived.
     var unverified: [TaskID: AttemptID] = [:]  // Bound: one entry per unfinished task.
 
     func needsTimer(at time: Instant, for id: TaskID) -> Bool { revoked[id] == time || workers[id]?.timer == time }
 
-    /// Records that the holder has responded about an attempt. Another attempt of the task stays unverified.
+    /// Records that the lease holder has responded to the verification of `attempt`. Has no effect if a different
+    /// attempt of the task awaits verification.
     mutating func markVerified(_ attempt: AttemptID) {
         if unverified[attempt.id] == attempt { unverified[attempt.id] = nil }
     }
 
-    /// Removes the state of a task's lease. The entry in `revoked` stays, because the former holder may still start the
-    /// task.
+    /// Removes the in-memory state of a task's lease. Keeps the task's entry in `revoked`, because the former holder
+    /// may still start the task.
     ///
-    /// - Returns: The time of the worker lease's timer, if one was set.
-    mutating func removeLease(_ id: TaskID) -> Instant? {
+    /// - Returns: The time at which the worker lease's timer was set to fire, or nil if there was no timer.
+    mutating func removeLeaseReturningTimer(of id: TaskID) -> Instant? {
         unverified[id] = nil
         progress[id] = nil
-        return workers.removeAndNotify(id)
+        return workers.removeLeaseAndNotifyWorker(of: id)
     }
 
     mutating func removeLeases(of ledger: LedgerID) {

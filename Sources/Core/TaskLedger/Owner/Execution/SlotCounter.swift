@@ -7,7 +7,8 @@ struct SlotCounter: Sendable {
     private(set) var free: Int
     /// The number of slots that are reserved for a task whose lease is not committed yet.
     private(set) var reserved = 0
-    /// The task that runs in isolation, and blocks all slots until its attempt ends.
+    /// The task that is running alone on this node and blocks all slots, because it is suspected of crashing nodes. Nil
+    /// if there is none.
     var isolatedTask: TaskID?
 
     init(count: Int) {
@@ -17,8 +18,9 @@ struct SlotCounter: Sendable {
 
     var areAllFree: Bool { free >= count }
 
-    /// Updates the free count from the pool's number of idle slots. The pool counts reserved slots as idle.
-    mutating func setIdleCount(_ idle: Int) { free = max(0, idle - reserved) }
+    /// Recomputes `free` from the number of idle slots that the slot pool reports. Subtracts the reserved slots, which
+    /// the pool counts as idle.
+    mutating func updateFreeCount(idleSlots idle: Int) { free = max(0, idle - reserved) }
 
     mutating func occupySlot(isReserved: Bool) {
         invariant(free > 0, "a task starts only in a free slot")
@@ -26,7 +28,7 @@ struct SlotCounter: Sendable {
         if isReserved { reserved += 1 }
     }
 
-    /// Ends a reservation, because the lease was committed or never will be.
+    /// Ends one slot reservation, after the task's lease was committed or can no longer be committed.
     mutating func endReservation() {
         invariant(reserved > 0, "each slot reservation ends once")
         reserved -= 1

@@ -6,7 +6,7 @@ extension TaskOwner {
     public var freeSlots: Int { slots.free }
 
     /// Updates the number of idle slots as reported by the pool, which also runs tasks of other owners.
-    public mutating func setFreeSlots(_ count: Int) { slots.setIdleCount(count) }
+    public mutating func setFreeSlots(_ count: Int) { slots.updateFreeCount(idleSlots: count) }
 
     /// Starts the highest-ranked ready tasks while slots are free.
     ///
@@ -17,13 +17,13 @@ extension TaskOwner {
         guard !isPaused, slots.isolatedTask == nil else { return }
         scheduler.expireCredits(at: now)
         var kept: [FilteredReadyQueue.Item] = []
-        while slots.free > 0, let taken = scheduler.ready.popHead() {
+        while slots.free > 0, let taken = scheduler.ready.popNextLocalTask() {
             guard let (index, record) = readyTask(for: taken) else { continue }
             if let expires = record.expires, expires <= now {
-                // Put the item back first, so that an expired task does not use up the turn of its queue and fairness
-                // key.
+                // Put the item back before expiring the task, so that the expired task does not count against the fair
+                // share of its queue and fairness key.
                 scheduler.ready.putBack(CollectionOfOne(taken))
-                cancelOrExpire(record, as: .expired, in: index, timestamp)
+                cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
                 continue
             }
             let isIsolated = record.isSuspectedPoison
@@ -31,18 +31,19 @@ extension TaskOwner {
                 kept.append(taken)
                 break
             }
-            let assignment = ledgers[index].makeAssignment(record)
+            let assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
             let lease = Lease(token: assignment.token, holder: me, at: timestamp, isStarted: true)
-            // Waiting for the lease also commits all earlier entries, such as the key's binding and the outcome of the
-            // previous task in the lane.
+            // A start that waits for the lease's commit also waits for all earlier entries, such as the binding of the
+            // task's key and the outcome of the previous task with the same ordering key.
             let waitsForCommit =
                 record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
                 || !record.spec.dependencies.isEmpty || record.spec.isDelivery
                 || ledgers[index].recovery.isInherited(record.id)
                 || record.rareFields != nil || record.spec.hasExtendedFields
                 || record.run > 1 && record.spec.workflow != nil
-            self.appendEvent(.leased(record.id, lease), in: index, then: waitsForCommit ? .start(assignment) : nil)
-            meters.recordStart(record, attempt: record.attempts + 1, at: now)
+            self.appendEvent(
+                .leased(record.id, lease), inLedgerAt: index, afterCommit: waitsForCommit ? .start(assignment) : nil)
+            meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
             scheduler.consumeCredit(forQueue: record.spec.queue)
             if !waitsForCommit { effects.append(.start(assignment)) }
             slots.occupySlot(isReserved: waitsForCommit)
@@ -57,15 +58,16 @@ extension TaskOwner {
     /// The priority of the task that would start next on this node, or nil if none is ready.
     public var headPriority: Priority? { scheduler.ready.head?.priority }
 
-    /// The highest priority among the next ready tasks of all types, including types that only other nodes can run.
+    /// The highest priority of the next ready task of any type, including types that only other nodes can run. Nil if
+    /// no task is ready.
     public var bestPriority: Priority? { scheduler.ready.bestPriority }
 
     /// Returns the queues that have ready tasks of these types.
-    public func queuesWithReadyTasks(of types: Set<String>) -> Set<String> {
+    public func queuesWithReadyTasks(ofTypes types: Set<String>) -> Set<String> {
         Set(types.flatMap(scheduler.ready.queues(containingType:)))
     }
 
-    /// Returns how long the task that would start next has been waiting.
+    /// Returns how long the task that would start next has been waiting, or zero if no task is ready.
     public func nextReadyTaskWaitTime(at now: Instant) -> Duration {
         scheduler.ready.head.map { now - $0.enqueuedAt } ?? .zero
     }

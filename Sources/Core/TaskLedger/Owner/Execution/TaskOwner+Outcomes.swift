@@ -6,13 +6,15 @@ public enum AttemptOutcome: Hashable, Sendable {
     case failed(TaskFailure)
     /// The attempt was stopped at the owner's request.
     case stopped
-    /// The attempt never started and never will, because the executor is draining or fenced.
+    /// The executor gave the task back without starting it, because the executor is draining or has lost its permit to
+    /// start tasks.
     case released
     /// The attempt suspended the task, and a later attempt continues it. See `TaskOwner+Suspension.swift`.
     indirect case suspended(Suspension)
 }
 
-/// The outcome of an attempt, which the executor sends to the owner repeatedly until the owner settles it.
+/// The outcome of an attempt. The executor resends the report until the task's owner confirms that the report is no
+/// longer needed.
 public struct AttemptReport: Hashable, Sendable {
     public var attempt: AttemptID
     public var outcome: AttemptOutcome
@@ -55,30 +57,34 @@ extension TaskOwner {
         let attempt = report.attempt
         if executor == me { slots.endIsolation(of: attempt.id) }
         guard let index = ledgerIndex(of: attempt.ledger) else { return }
-        ensureRecovered(attempt.id, in: index)
+        recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
         guard let record = ledgers[index].primary.state[attempt.id] else {
-            discardReportForEvictedTask(report, from: executor, in: index)
+            discardReportForEvictedTask(report, from: executor, inLedgerAt: index)
             return
         }
-        // Wait for the executor to resend: a step's end time must follow all earlier ones, which the recovery scan has
-        // not all found yet.
+        // Ignore the report, which the executor will resend. A workflow step must get a later end time than the steps
+        // that finished before it, and those are not all known until the recovery scan completes.
         if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return }
         if record.status.isFinal {
-            discardLateReport(report, record, from: executor, in: index)
+            discardLateReport(report, for: record, from: executor, inLedgerAt: index)
             return
         }
         if let start = record.startedAt, record.lease?.token == attempt.token {
-            meters.durations.record(.milliseconds(timestamp.milliseconds - start.milliseconds), of: record.spec.type)
+            meters.durations.record(
+                .milliseconds(timestamp.milliseconds - start.milliseconds), forTaskType: record.spec.type)
             switch report.outcome {
-            case .completed, .failed, .suspended: meters.recordRunTime(record, from: start, at: now, timestamp)
+            case .completed, .failed, .suspended:
+                meters.recordRunTime(of: record, from: start, at: now, timestamp: timestamp)
             case .stopped, .released: break
             }
         }
         let (queue, type) = (record.spec.queue, record.spec.type)
         let settle = CommitAction.settle(attempt, executor)
         guard attempt.token.run == record.run else {
-            // An earlier run already has its outcome, or the current run would not have started.
-            if attempt.token.run < record.run { return discardLateReport(report, record, from: executor, in: index) }
+            // A report from an earlier run is late: that run already had an outcome when the task was retried.
+            if attempt.token.run < record.run {
+                return discardLateReport(report, for: record, from: executor, inLedgerAt: index)
+            }
             ledgers[index].primary.whenCommitted(settle)
             return
         }
@@ -87,29 +93,30 @@ extension TaskOwner {
                 effects.append(
                     .stop(AttemptID(ledger: attempt.ledger, id: attempt.id, token: lease.token), at: lease.holder))
             }
-            let end = ledgers[index].endTime(of: record, timestamp)
+            let end = ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
             // Release the copy, or the following mutation would trigger copy-on-write of the record's storage.
             _ = consume record
             self.appendEvent(
-                .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), in: index,
-                then: .ended(attempt.id))
-            scheduler.recordAttemptResult(of: type, hasFailed: false, at: now)
-            meters.recordCompletion(in: queue, at: now)
+                .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), inLedgerAt: index,
+                afterCommit: .ended(attempt.id))
+            scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
+            meters.recordCompletion(inQueue: queue, at: now)
             ledgers[index].primary.whenCommitted(settle)
             return
         }
         defer {
             if ledgers[index].primary.state.status(of: attempt.id)?.isFinal == true {
-                meters.recordCompletion(in: queue, at: now)
+                meters.recordCompletion(inQueue: queue, at: now)
             }
         }
         guard let lease = record.lease, lease.token == attempt.token else {
-            // The report is superseded if a later token is known. Otherwise its attempt may still be adopted as the
-            // current one.
+            // The report is not for the current lease. Confirm it only if a later attempt is known. Otherwise the
+            // executor keeps resending it, because its attempt may still become the current one.
             let newest =
                 record.lease?.token ?? FencingToken(run: record.run, term: attempt.token.term, attempt: record.attempts)
             if newest > attempt.token || record.lease == nil && record.attempts >= attempt.token.attempt {
-                // Wait for the commit, because the entry that superseded the attempt may result from this same report.
+                // Confirm the report only after the commit, because the uncommitted entry that ended the attempt may
+                // have been caused by an earlier copy of this report.
                 ledgers[index].primary.whenCommitted(settle)
             }
             return
@@ -118,49 +125,61 @@ extension TaskOwner {
         case .completed:
             break
         case .failed(let failure):
-            failAttempt(record, lease, failure, by: executor.name, in: index, at: now, timestamp: timestamp)
+            failAttempt(
+                of: record, lease: lease, failure: failure, by: executor.name, inLedgerAt: index, at: now,
+                timestamp: timestamp)
         case .suspended(let suspension):
-            suspend(record, lease, suspension, by: executor.name, in: index, at: now, timestamp: timestamp)
-            scheduler.recordAttemptResult(of: type, hasFailed: false, at: now)
+            suspend(
+                record, lease: lease, suspension: suspension, by: executor.name, inLedgerAt: index, at: now,
+                timestamp: timestamp)
+            scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
         case .released where !record.isCancelRequested:
-            self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
+            self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), inLedgerAt: index)
         case .stopped, .released:
-            // The attempt may have started, so an at-most-once task that a former owner stopped must not start again.
-            interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            // The attempt may have started before a former owner stopped it. Treat it as an interruption, so that an
+            // at-most-once task does not start again.
+            interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
         }
         ledgers[index].primary.whenCommitted(settle)
     }
 
-    /// Settles a report for a run that already has an outcome, and counts the report if it is a duplicate.
+    /// Discards a report for a run that already has an outcome, and lets the executor drop the report. Counts the
+    /// report if it is a second outcome.
     private mutating func discardLateReport(
-        _ report: AttemptReport, _ record: TaskRecord, from executor: NodeID, in index: Int
+        _ report: AttemptReport, for record: TaskRecord, from executor: NodeID, inLedgerAt index: Int
     ) {
-        if ledgers[index].recordDuplicateOutcome(report, finalToken: record.finalToken) {
+        if ledgers[index].recordIfNewDuplicateOutcome(report, finalToken: record.finalToken) {
             meters.counters.duplicatesDiscarded += 1
-            self.appendEvent(.duplicateDiscarded(record.id), in: index)
+            self.appendEvent(.duplicateDiscarded(record.id), inLedgerAt: index)
         }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }
 
-    /// Settles a report for a recently evicted task. A report for a task that was never known is not settled.
-    private mutating func discardReportForEvictedTask(_ report: AttemptReport, from executor: NodeID, in index: Int) {
+    /// Discards a report for a recently evicted task, and lets the executor drop the report. If the task is not known
+    /// as evicted, does nothing, so the executor keeps resending.
+    private mutating func discardReportForEvictedTask(
+        _ report: AttemptReport, from executor: NodeID, inLedgerAt index: Int
+    ) {
         guard let final = ledgers[index].primary.state.evictions.finalToken(of: report.attempt.id) else { return }
-        if ledgers[index].recordDuplicateOutcome(report, finalToken: final) { meters.counters.duplicatesDiscarded += 1 }
+        if ledgers[index].recordIfNewDuplicateOutcome(report, finalToken: final) {
+            meters.counters.duplicatesDiscarded += 1
+        }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }
 
     mutating func failAttempt(
-        _ record: TaskRecord, _ lease: Lease, _ failure: TaskFailure, by executor: NodeName?, in index: Int,
+        of record: TaskRecord, lease: Lease, failure: TaskFailure, by executor: NodeName?, inLedgerAt index: Int,
         at now: Instant,
         timestamp: Timestamp
     ) {
         defer {
             if failure.isRetryable, !record.isCancelRequested {
-                scheduler.recordAttemptResult(of: record.spec.type, hasFailed: true, at: now)
+                scheduler.recordAttemptResult(ofTaskType: record.spec.type, hasFailed: true, at: now)
             }
         }
         if record.isCancelRequested {
-            cancelOrExpire(record, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
         } else if failure.isRetryable, record.hasRetriesLeft {
             // The handler's `retryAfter` overrides the retry policy, because the handler knows more about the service
             // that failed.
@@ -168,26 +187,26 @@ extension TaskOwner {
                 failure.retryAfter.map { .milliseconds(Int64(min($0, Limits.retryAfterMilliseconds))) }
                 ?? record.spec.retry.delay(beforeRetry: record.failures + 1, using: &generator)
             self.appendEvent(
-                .rescheduled(record.id, lease.token, failure, due: now + backoff, at: timestamp), in: index)
+                .rescheduled(record.id, lease.token, failure, due: now + backoff, at: timestamp), inLedgerAt: index)
         } else {
             self.appendEvent(
-                .failed(record.id, lease.token, failure, by: executor, at: timestamp), in: index,
-                then: .ended(record.id))
+                .failed(record.id, lease.token, failure, by: executor, at: timestamp), inLedgerAt: index,
+                afterCommit: .ended(record.id))
         }
     }
 
-    /// Revokes a lease whose holder was lost or never received it. The task uses no retry and keeps its position in the
-    /// queue.
+    /// Revokes a lease whose holder was lost or never received the lease. The task becomes ready again at its old
+    /// position in the queue, without using up a retry.
     ///
-    /// An at-most-once task fails instead, because it may have started. A task that was interrupted too often fails as
-    /// poison, because it probably crashes its executors.
+    /// An at-most-once task fails instead, because it may have started. A task that was interrupted too often also
+    /// fails, because it probably crashes its executors.
     mutating func interruptAttempt(
-        _ record: TaskRecord, _ lease: Lease, isBlamed: Bool, in index: Int, timestamp: Timestamp
+        of record: TaskRecord, lease: Lease, countsAgainstTask: Bool, inLedgerAt index: Int, timestamp: Timestamp
     ) {
         leases.unverified[record.id] = nil
         slots.endIsolation(of: record.id)
         if record.isCancelRequested {
-            cancelOrExpire(record, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
         } else if record.spec.delivery == .atMostOnce {
             let failure = TaskFailure(
                 type: "interrupted",
@@ -195,8 +214,9 @@ extension TaskOwner {
                     "\(lease.holder.name) was lost while it held this at-most-once task, so the task is not retried",
                 isRetryable: false)
             self.appendEvent(
-                .failed(record.id, lease.token, failure, by: nil, at: timestamp), in: index, then: .ended(record.id))
-        } else if isBlamed, record.interruptionsSinceProgress + 1 >= Limits.poisonInterruptions {
+                .failed(record.id, lease.token, failure, by: nil, at: timestamp), inLedgerAt: index,
+                afterCommit: .ended(record.id))
+        } else if countsAgainstTask, record.interruptionsSinceProgress + 1 >= Limits.poisonInterruptions {
             let failure = TaskFailure(
                 type: "poison",
                 message:
@@ -204,18 +224,22 @@ extension TaskOwner {
                     + "\(lease.holder.name)",
                 isRetryable: false)
             self.appendEvent(
-                .failed(record.id, lease.token, failure, by: nil, at: timestamp), in: index, then: .ended(record.id))
+                .failed(record.id, lease.token, failure, by: nil, at: timestamp), inLedgerAt: index,
+                afterCommit: .ended(record.id))
         } else {
-            self.appendEvent(.interrupted(record.id, lease.token, isBlamed: isBlamed, at: timestamp), in: index)
+            self.appendEvent(
+                .interrupted(record.id, lease.token, isBlamed: countsAgainstTask, at: timestamp), inLedgerAt: index)
         }
     }
 
     /// Records that a remote executor has started these attempts.
-    public mutating func handleAttemptsStarted(_ attempts: [AttemptID], at now: Instant, timestamp: Timestamp) {
+    public mutating func recordAttemptsStarted(_ attempts: [AttemptID], at now: Instant, timestamp: Timestamp) {
         for attempt in attempts where lease(of: attempt)?.isStarted == false {
             if let index = ledgerIndex(of: attempt.ledger) {
-                if let record = task(attempt.id) { meters.recordStart(record, attempt: record.attempts, at: now) }
-                appendEvent(.started(attempt.id, attempt.token, at: timestamp), in: index)
+                if let record = task(attempt.id) {
+                    meters.recordAttemptStart(of: record, attemptNumber: record.attempts, at: now)
+                }
+                appendEvent(.started(attempt.id, attempt.token, at: timestamp), inLedgerAt: index)
             }
         }
     }

@@ -7,27 +7,27 @@ public import ApusPrimitives
 /// | progress | in the owner's memory, until the attempt ends or the owner changes | no ledger entry |
 /// | checkpoint | in the ledger, until the task completes | the same as submitting a small task |
 extension TaskOwner {
-    /// Records an attempt's progress and checkpoint. The checkpoint is durable only once committed (see
-    /// `whenCommitted`).
+    /// Records an attempt's progress and checkpoint, and returns whether the attempt should continue. The checkpoint is
+    /// durable only once its ledger entry is committed.
     ///
     /// - Returns: Nil if this node is paused or is not the ledger's primary.
-    public mutating func handleAttemptUpdate(
+    public mutating func recordProgressOrCheckpoint(
         _ update: AttemptUpdate, from holder: NodeID, at now: Instant, timestamp: Timestamp
     ) -> AttemptUpdate.Response? {
         let attempt = update.attempt
         guard !isPaused, let index = ledgerIndex(of: attempt.ledger) else { return nil }
-        ensureRecovered(attempt.id, in: index)
+        recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
         let record = ledgers[index].primary.state[attempt.id]
         guard let record, let lease = record.lease, lease.token == attempt.token, lease.holder == holder else {
-            return .stop(record.map { stopReason(for: attempt, $0) } ?? .lost)
+            return .stop(record.map { stopReason(for: attempt, task: $0) } ?? .lost)
         }
-        recordActivity(of: attempt, at: now, timestamp: timestamp)
+        recordExecutorActivity(of: attempt, at: now, timestamp: timestamp)
         if record.isCancelRequested { return .stop(.cancelled) }
         if let progress = update.progress {
             leases.progress[attempt.id] = (attempt, progress)
         }
         if let checkpoint = update.checkpoint {
-            self.appendEvent(.checkpointSaved(attempt.id, attempt.token, checkpoint), in: index)
+            self.appendEvent(.checkpointSaved(attempt.id, attempt.token, checkpoint), inLedgerAt: index)
         }
         return .recorded
     }

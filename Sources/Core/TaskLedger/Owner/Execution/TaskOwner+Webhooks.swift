@@ -24,34 +24,36 @@ public import ApusPrimitives
 /// - A finished workflow is reported like a task. Deliveries have no callback themselves.
 /// - Deliveries use the queue `TaskSpec.deliveryQueue`, which can be paused or limited like any other queue.
 extension TaskOwner {
-    /// Whether `createPendingDeliveries` has work to do.
+    /// Whether any finished task is waiting for `createPendingWebhookTasks` to create its webhook delivery task.
     public var hasPendingCallbacks: Bool { !pendingCallbacks.isEmpty }
 
     /// Queues a webhook delivery for a task whose outcome was committed, if the task needs one.
-    mutating func queueCallback(of record: TaskRecord) {
+    mutating func queueWebhookIfNeeded(for record: TaskRecord) {
         if record.hasPendingCallback { pendingCallbacks.insert(record.id) }
     }
 
-    /// Creates the delivery tasks for all queued callbacks. Call this once per turn.
-    public mutating func createPendingDeliveries(at now: Instant) {
+    /// Creates a webhook delivery task for each finished task that is queued for one. Call this once per turn of the
+    /// event loop.
+    public mutating func createPendingWebhookTasks(at now: Instant) {
         for id in pendingCallbacks.sorted() {
             guard let index = ledgerIndex(of: id), let record = ledgers[index].primary.state[id],
                 record.hasPendingCallback,
-                let delivery = record.makeDelivery(at: now)
+                let delivery = record.makeWebhookTask(at: now)
             else { continue }
-            recordDelivery(delivery, of: id, in: index)
-            meters.recordArrival(in: delivery.spec.queue, at: now)
+            recordWebhookTask(delivery, forFinishedTask: id, inLedgerAt: index)
+            meters.recordArrival(inQueue: delivery.spec.queue, at: now)
         }
         pendingCallbacks.removeAll()
     }
 
-    /// Records the entry that creates a delivery and flags the finished task.
-    mutating func recordDelivery(_ delivery: Acceptance, of id: TaskID, in index: Int) {
-        ensureRecovered(delivery.id, in: index)
+    /// Appends one ledger entry that both creates a webhook delivery task and marks the finished task as having that
+    /// delivery.
+    mutating func recordWebhookTask(_ delivery: Acceptance, forFinishedTask id: TaskID, inLedgerAt index: Int) {
+        recoverTaskIfNotYetScanned(delivery.id, inLedgerAt: index)
         let before = ledgers[index].primary.state.status(of: delivery.id)
-        appendEvent(.callbackCreated(id, delivery), in: index)
+        appendEvent(.callbackCreated(id, delivery), inLedgerAt: index)
         guard let created = ledgers[index].primary.state[delivery.id] else { return }
-        updateDerivedState(for: created, previousStatus: before, in: index)
+        updateDerivedState(for: created, previousStatus: before, inLedgerAt: index)
     }
 }
 
@@ -62,7 +64,7 @@ extension TaskSpec {
     public static let reservedTypePrefix = "apus."
     /// The queue of webhook deliveries.
     public static let deliveryQueue = "callbacks"
-    /// The metadata key under which a delivery names the finished task.
+    /// The metadata key in which a webhook delivery task stores the ID of the finished task.
     public static let deliveryLabel = "callback_of"
 
     /// Whether the task is a webhook delivery.
@@ -80,8 +82,9 @@ extension TaskRecord {
     /// Whether the task has finished and has a callback URL, but no delivery task exists yet.
     var hasPendingCallback: Bool { status.isFinal && spec.callbackURL != nil && !hasCallbackDelivery }
 
-    /// Returns the task that delivers this task's outcome to its callback URL.
-    fileprivate func makeDelivery(at now: Instant) -> Acceptance? {
+    /// Returns the task that sends this task's outcome to its callback URL. Returns nil if this task is unfinished or
+    /// has no callback URL.
+    fileprivate func makeWebhookTask(at now: Instant) -> Acceptance? {
         guard let url = spec.callbackURL, let id = deliveryID else { return nil }
         var delivery = TaskSpec(
             type: TaskSpec.deliveryType, payload: CallbackMessage(of: self, to: url).payload, priority: spec.priority,
@@ -92,7 +95,8 @@ extension TaskRecord {
         return Acceptance(id: id, spec: delivery, at: now)
     }
 
-    /// The ID of the delivery for this run's outcome. Nil if the task is unfinished or has no callback URL.
+    /// The ID of the webhook delivery task that reports this task's current outcome. Nil if the task is unfinished or
+    /// has no callback URL.
     public var deliveryID: TaskID? {
         guard status.isFinal, spec.callbackURL != nil, let finishedAt else { return nil }
         return TaskID(after: id, run: run, endedAt: finishedAt)

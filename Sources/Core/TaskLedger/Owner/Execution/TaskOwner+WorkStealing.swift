@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// A thief's request for tasks.
+/// A request for tasks from a node that is stealing work (the thief).
 public struct StealRequest: Hashable, Sendable {
     /// The number of tasks that the thief can accept now.
     public var wanted: Int
@@ -16,19 +16,20 @@ public struct StealRequest: Hashable, Sendable {
 /// Grants tasks to nodes that steal work. Only owners grant tasks, so a stolen task is never stolen again, and it stays
 /// in its ledger.
 extension TaskOwner {
-    /// Leases ready tasks to a thief, and returns their number. The grant is sent once its leases are committed.
+    /// Leases ready tasks to a node that is stealing work (the thief), and returns their number. The grant is sent once
+    /// its leases are committed. This node remains the owner of the tasks.
     ///
-    /// A grant has at most `limit` tasks and `bytes` bytes. Beyond one task for each of the thief's `slots`, it has at
-    /// most `Limits.batchTime` of estimated work per slot. The thief gets every second task of the sorted backlog, so
-    /// that both nodes keep the same mix of priorities. This node keeps its next task unless that is its only one.
+    /// A grant has at most `maxTasks` tasks and `maxBytes` bytes. Beyond one task for each of the thief's slots, it has
+    /// at most `Limits.batchTime` of estimated work per slot. The thief gets every second task of the sorted backlog,
+    /// so that both nodes keep the same mix of priorities. This node keeps its next task unless that is its only one.
     ///
-    /// The thief gets only types that it `serves`, from its `queues` (empty means all). Tasks that this node cannot run
-    /// are all granted, up to the limits. This node remains the owner of the granted tasks.
+    /// The thief gets only tasks that satisfy `canRunType` and are in one of `queues` (empty means all queues). Tasks
+    /// that this node cannot run are all granted, up to the limits.
     public mutating func grantTasks(
-        to thief: NodeID, slots: Int, limit: Int, minimumPriority: Priority, bytes: Int, at now: Instant,
-        timestamp: Timestamp, queues: [String] = [], serves: (String) -> Bool = { _ in true }
+        to thief: NodeID, thiefSlotCount: Int, maxTasks: Int, minimumPriority: Priority, maxBytes: Int, at now: Instant,
+        timestamp: Timestamp, queues: [String] = [], canRunType: (String) -> Bool = { _ in true }
     ) -> Int {
-        guard !isPaused, limit > 0 else { return 0 }
+        guard !isPaused, maxTasks > 0 else { return 0 }
         scheduler.expireCredits(at: now)
         var kept: [FilteredReadyQueue.Item] = []
         var granted: [(ledger: Int, assignment: Assignment)] = []
@@ -36,29 +37,29 @@ extension TaskOwner {
         var work = Duration.zero
         func isEligibleForGrant(_ record: TaskRecord) -> Bool {
             record.spec.priority >= minimumPriority && record.expires.map { $0 > now } ?? true
-                && (granted.isEmpty || size + record.cost <= bytes)
+                && (granted.isEmpty || size + record.cost <= maxBytes)
         }
         func grantNeedsMoreTasks() -> Bool {
-            granted.count < limit && (granted.count < slots || work < Limits.batchTime * slots)
+            granted.count < maxTasks && (granted.count < thiefSlotCount || work < Limits.batchTime * thiefSlotCount)
         }
-        func addToGrant(_ record: TaskRecord, in index: Int) -> Lease {
+        func addToGrant(_ record: TaskRecord, inLedgerAt index: Int) -> Lease {
             size += record.cost
-            work += meters.durations.meanDuration(ofType: record.spec.type)
-            let assignment = ledgers[index].makeAssignment(record)
+            work += meters.durations.meanDuration(ofTaskType: record.spec.type)
+            let assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
             granted.append((index, assignment))
             return Lease(token: assignment.token, holder: thief, at: timestamp, isStarted: false)
         }
         // Keep the first task, unless it is the only ready task.
         var keepsNextTask = ownReadyCount > 1
         var isFirst = true
-        while grantNeedsMoreTasks(), let taken = scheduler.ready.popTaskOfLocalType(in: queues) {
+        while grantNeedsMoreTasks(), let taken = scheduler.ready.popTaskOfLocalType(inQueues: queues) {
             guard let (index, record) = readyTask(for: taken) else { continue }
             let runsHere = scheduler.ready.servesLocally(queue: taken.queue)
             let isSuitable =
-                !(runsHere && record.isSuspectedPoison) && serves(record.spec.type) && isEligibleForGrant(record)
+                !(runsHere && record.isSuspectedPoison) && canRunType(record.spec.type) && isEligibleForGrant(record)
             var isGrantable = isSuitable
-            // Keep no tasks from a thief that serves only some queues, because those tasks may be far from the head of
-            // this node's queue.
+            // Keep every second task only if the thief serves all queues. If it serves only some queues, this node may
+            // not reach their tasks for a long time.
             if runsHere, queues.isEmpty {
                 isGrantable = isSuitable && !keepsNextTask
                 if isSuitable || isFirst { keepsNextTask.toggle() }
@@ -66,24 +67,26 @@ extension TaskOwner {
             }
             guard isGrantable else {
                 kept.append(taken)
-                // The remaining tasks rank even lower, so do not scan the whole queue for a thief that none of them
-                // suits.
+                // Stop after skipping many tasks. The remaining tasks rank even lower, and scanning the whole queue for
+                // this thief would be too slow.
                 if kept.count > granted.count + Limits.grantScanTasks { break }
                 continue
             }
-            let lease = addToGrant(record, in: index)
-            self.appendEvent(.leased(record.id, lease), in: index)
+            let lease = addToGrant(record, inLedgerAt: index)
+            self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
             scheduler.consumeCredit(forQueue: record.spec.queue)
         }
         scheduler.ready.putBack(kept)
-        while grantNeedsMoreTasks(), let item = scheduler.ready.popTaskOfNonLocalType(in: queues, where: serves) {
+        while grantNeedsMoreTasks(),
+            let item = scheduler.ready.popTaskOfNonLocalType(inQueues: queues, where: canRunType)
+        {
             guard let (index, record) = readyTask(for: item) else { continue }
             guard isEligibleForGrant(record) else {
                 scheduler.ready.putBack(CollectionOfOne(item))
                 break
             }
-            let lease = addToGrant(record, in: index)
-            self.appendEvent(.leased(record.id, lease), in: index)
+            let lease = addToGrant(record, inLedgerAt: index)
+            self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
             scheduler.consumeCredit(forQueue: record.spec.queue)
         }
         for index in ledgers.indices {
@@ -94,8 +97,9 @@ extension TaskOwner {
         return granted.count
     }
 
-    /// Marks the leases of a grant that may not have arrived, so that they are verified with the thief (rule R6).
-    public mutating func handleGrantFailure(_ attempts: [AttemptID]) {
+    /// Marks the leases of a grant message that may not have arrived. The owner later queries the receiving node for
+    /// whether it holds these attempts (rule R6).
+    public mutating func markLeasesUnverified(of attempts: [AttemptID]) {
         for attempt in attempts where lease(of: attempt) != nil { leases.unverified[attempt.id] = attempt }
     }
 
@@ -117,9 +121,9 @@ extension TaskOwner {
         return lease
     }
 
-    /// Handles an executor's response to a lease verification. The executor now rejects the tokens of the missing
-    /// attempts, so their tasks can be leased again.
-    public mutating func handleLeaseVerification(
+    /// Applies an executor's response about which attempts it holds. The tasks of the missing attempts can be leased
+    /// again, because the executor now rejects those attempts' tokens.
+    public mutating func applyLeaseVerification(
         confirmed held: [AttemptID], notHeld missing: [AttemptID], at now: Instant, timestamp: Timestamp
     ) {
         for attempt in held { leases.markVerified(attempt) }
@@ -128,12 +132,14 @@ extension TaskOwner {
             guard let index = ledgerIndex(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
                 let lease = record.lease, lease.token == attempt.token
             else { continue }
-            interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
         }
     }
 }
 
 extension Limits {
-    /// The number of ready tasks that a grant may skip, beyond the number that it grants.
+    /// Limits the scan for tasks to grant to a stealing node: the scan stops once it has skipped this many more tasks
+    /// than it has granted.
     public static let grantScanTasks = 64
 }

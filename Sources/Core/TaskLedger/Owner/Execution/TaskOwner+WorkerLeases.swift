@@ -22,7 +22,8 @@ extension TaskOwner {
     ///
     /// - Parameter holder: The worker's name, with a new generation for this grant.
     public mutating func leaseTasks(
-        for leaseRequest: WorkerLeaseRequest, as holder: NodeID, at contactNode: NodeName, bytes: Int, now: Instant,
+        for leaseRequest: WorkerLeaseRequest, as holder: NodeID, via contactNode: NodeName, maxBytes: Int,
+        at now: Instant,
         timestamp: Timestamp
     ) -> [Assignment] {
         guard !isPaused, leaseRequest.wanted > 0 else { return [] }
@@ -30,16 +31,16 @@ extension TaskOwner {
         var wanted = FilteredReadyQueue.WorkerFilter(types: Set(leaseRequest.taskTypes), queues: leaseRequest.queues)
         var assignments: [Assignment] = []
         var size = 0
-        func fitsResponse(_ record: TaskRecord) -> Bool { assignments.isEmpty || size + record.cost <= bytes }
-        func leaseTask(_ record: TaskRecord, in index: Int) {
+        func fitsResponse(_ record: TaskRecord) -> Bool { assignments.isEmpty || size + record.cost <= maxBytes }
+        func leaseTask(_ record: TaskRecord, inLedgerAt index: Int) {
             size += record.cost
-            let assignment = ledgers[index].makeAssignment(record)
+            let assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
             let lease = Lease(
                 token: assignment.token, holder: holder, at: timestamp, isStarted: false,
                 workerLeaseMilliseconds: leaseRequest.leaseMilliseconds)
-            self.appendEvent(.leased(record.id, lease), in: index)
+            self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
             scheduler.consumeCredit(forQueue: record.spec.queue)
-            trackWorkerLease(lease, of: assignment.attempt, record.spec, at: now, contactNode: contactNode)
+            trackWorkerLease(lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode)
             assignments.append(assignment)
         }
         func exceedsSortKeyLimit(_ item: ReadyQueue.Item) -> Bool {
@@ -48,51 +49,52 @@ extension TaskOwner {
         func leaseIfReady(_ item: ReadyQueue.Item) -> Bool {
             guard let (index, record) = readyTask(for: item), record.expires.map({ $0 > now }) ?? true,
                 fitsResponse(record),
-                scheduler.ready.takeOutOfOrder(item, for: &wanted)
+                scheduler.ready.tryRemoveOutOfOrder(item, matching: &wanted)
             else { return false }
-            leaseTask(record, in: index)
+            leaseTask(record, inLedgerAt: index)
             return true
         }
         var unavailable: [ReadyQueue.Item] = []
         for id in leaseRequest.preferredTasks where assignments.count < leaseRequest.wanted {
             guard let index = ledgerIndex(of: id), let record = ledgers[index].primary.state[id] else { continue }
-            let preferred = readyItem(for: record, in: ledgers[index].primary.id)
+            let preferred = readyQueueItem(for: record, in: ledgers[index].primary.id)
             if !leaseIfReady(preferred) { unavailable.append(preferred) }
         }
-        // Another node selected the same task. Substitute a task with the same fairness key, because that key has the
-        // cluster-wide turn, regardless of the local turn.
+        // A preferred task is unavailable if another node requested it first. Substitute a task with the same fairness
+        // key, because that key is next in the cluster-wide order, even if it is not next on this node.
         for preferred in unavailable where assignments.count < leaseRequest.wanted {
-            // Between priorities, age decides instead of turns.
-            guard let next = scheduler.ready.firstItem(inSameFlowAs: preferred),
+            // Substitute only within the priority that is next on this node, because age, not fairness, decides between
+            // priorities.
+            guard let next = scheduler.ready.oldestItem(inSameFairnessFlowAs: preferred),
                 next.priority == scheduler.ready.nextItem(matching: wanted)?.priority
             else {
                 continue
             }
-            // Another owner may have older tasks with this fairness key.
+            // Skip a substitute that is much newer, because another owner may have older tasks with this fairness key.
             if !exceedsSortKeyLimit(next) || next.enqueuedAt <= preferred.enqueuedAt + Limits.offerAge {
                 _ = leaseIfReady(next)
             }
         }
-        while assignments.count < leaseRequest.wanted, let item = scheduler.ready.pop(&wanted) {
+        while assignments.count < leaseRequest.wanted, let item = scheduler.ready.popNextTask(matching: &wanted) {
             guard let (index, record) = readyTask(for: item) else { continue }
             if let expires = record.expires, expires <= now {
-                // Put the item back first, so that an expired task does not use up the turn of its queue and fairness
-                // key.
+                // Put the item back before expiring the task, so that the expired task does not count against the fair
+                // share of its queue and fairness key.
                 scheduler.ready.putBack(CollectionOfOne(item))
-                cancelOrExpire(record, as: .expired, in: index, timestamp)
+                cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
                 continue
             }
             guard fitsResponse(record), !exceedsSortKeyLimit(item) else {
                 scheduler.ready.putBack(CollectionOfOne(item))
                 break
             }
-            leaseTask(record, in: index)
+            leaseTask(record, inLedgerAt: index)
         }
         return assignments
     }
 
     /// Returns up to `limit` tasks that this node would lease to the worker next, in order, without leasing them.
-    public func offers(for leaseRequest: WorkerLeaseRequest, limit: Int, at now: Instant) -> Offers {
+    public func nextReadyTaskOffers(for leaseRequest: WorkerLeaseRequest, limit: Int, at now: Instant) -> Offers {
         guard !isPaused, limit > 0 else { return Offers() }
         let items = scheduler.ready.peekItems(
             limit: limit,
@@ -106,11 +108,11 @@ extension TaskOwner {
         return Offers(tasks: tasks, isTruncated: items.count == limit)
     }
 
-    /// Emits `accepted(request)` once all current entries of the ledger are committed, or `unconfirmed(request)` if
-    /// they cannot be.
-    public mutating func acknowledgeAfterCommit(request: UInt64, in ledger: LedgerID) {
+    /// Emits an `accepted` effect for `requestID` once all current entries of the ledger are committed, or an
+    /// `unconfirmed` effect if this node loses the ledger first.
+    public mutating func acknowledgeAfterCommit(requestID: UInt64, in ledger: LedgerID) {
         guard let index = ledgerIndex(of: ledger) else { return }
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
     }
 
     /// Revokes leases that never reached their worker and never will.
@@ -119,24 +121,25 @@ extension TaskOwner {
             guard let index = ledgerIndex(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
                 let lease = record.lease, lease.token == attempt.token
             else { continue }
-            stopTrackingLease(attempt.id, in: index)
-            revokeUnstartedLease(record, lease, in: index, timestamp: timestamp)
+            stopTrackingLease(of: attempt.id, inLedgerAt: index)
+            revokeUnstartedLease(of: record, lease: lease, inLedgerAt: index, timestamp: timestamp)
         }
     }
 
     private mutating func revokeUnstartedLease(
-        _ record: TaskRecord, _ lease: Lease, in index: Int, timestamp: Timestamp
+        of record: TaskRecord, lease: Lease, inLedgerAt index: Int, timestamp: Timestamp
     ) {
         guard !record.isCancelRequested else {
-            return interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            return interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
         }
-        self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
+        self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), inLedgerAt: index)
     }
 
     // MARK: Tracking leases
 
     mutating func trackWorkerLease(
-        _ lease: Lease, of attempt: AttemptID, _ spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil
+        _ lease: Lease, of attempt: AttemptID, spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil
     ) {
         guard let duration = lease.workerLeaseMilliseconds else { return }
         let tracked = WorkerLeaseTracker.TrackedLease(
@@ -152,57 +155,60 @@ extension TaskOwner {
         else {
             return
         }
-        if let old = change.from { removeTimer(at: old, for: attempt.id, in: index) }
+        if let old = change.from { removeTimer(at: old, for: attempt.id, inLedgerAt: index) }
         ledgers[index].setTimer(at: change.to, for: attempt.id)
     }
 
-    /// Stops tracking a lease without notifying the worker, which needs no notification.
-    private mutating func stopTrackingLease(_ id: TaskID, in index: Int) {
-        if let timer = leases.workers.remove(id) { removeTimer(at: timer, for: id, in: index) }
+    /// Stops tracking a worker's lease and cancels its timer, without notifying the worker.
+    private mutating func stopTrackingLease(of id: TaskID, inLedgerAt index: Int) {
+        if let timer = leases.workers.removeLeaseReturningTimer(of: id) {
+            removeTimer(at: timer, for: id, inLedgerAt: index)
+        }
     }
 
     /// Renews the leases that a worker lists, and revokes unlisted leases if the list is complete.
     ///
     /// - Returns: The leases whose attempts the worker should stop.
     public mutating func renewLeases(
-        for leaseRequest: WorkerLeaseRequest, at contactNode: NodeName, now: Instant, timestamp: Timestamp
+        for leaseRequest: WorkerLeaseRequest, via contactNode: NodeName, at now: Instant, timestamp: Timestamp
     ) -> [StoppedLease] {
         var stopped: [StoppedLease] = []
         for lease in leaseRequest.held {
             let attempt = lease.attempt
             guard let index = ledgerIndex(of: attempt.ledger) else { continue }
-            ensureRecovered(attempt.id, in: index)
+            recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
             let record = ledgers[index].primary.state[attempt.id]
             guard let record, let current = record.lease, current.token == attempt.token, current.holder == lease.holder
             else {
-                stopped.append(StoppedLease(lease, record.map { stopReason(for: attempt, $0) } ?? .lost))
+                stopped.append(StoppedLease(lease, record.map { stopReason(for: attempt, task: $0) } ?? .lost))
                 continue
             }
             let duration = Duration.milliseconds(Int64(leaseRequest.leaseMilliseconds))
             if leaseRequest.isDisconnected {
-                leases.workers.shortenLease(attempt.id, to: duration, at: now, contactNode: contactNode)
+                leases.workers.shortenLease(of: attempt.id, to: duration, at: now, contactNode: contactNode)
             } else {
-                leases.workers.renew(attempt.id, for: duration, at: now, contactNode: contactNode)
+                leases.workers.renewLease(of: attempt.id, for: duration, at: now, contactNode: contactNode)
             }
             updateLeaseTimer(for: attempt)
-            handleAttemptsStarted([attempt], at: now, timestamp: timestamp)
+            recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
             if !leaseRequest.isDisconnected, leaseRequest.leaseMilliseconds != current.workerLeaseMilliseconds {
                 let start = record.startedAt ?? timestamp
                 self.appendEvent(
                     .started(
                         attempt.id, attempt.token, at: start, workerLeaseMilliseconds: leaseRequest.leaseMilliseconds),
-                    in: index)
-                leases.workers.recordDurationChange(of: attempt.id, at: ledgers[index].primary.copy.last.sequence)
+                    inLedgerAt: index)
+                leases.workers.recordDurationChange(
+                    of: attempt.id, atEntrySequence: ledgers[index].primary.copy.last.sequence)
             }
             if record.isCancelRequested { stopped.append(StoppedLease(lease, .cancelled)) }
         }
-        if leaseRequest.listsAllLeases { revokeUnlistedLeases(leaseRequest, timestamp: timestamp) }
+        if leaseRequest.listsAllLeases { revokeLeasesNotListed(in: leaseRequest, timestamp: timestamp) }
         return stopped
     }
 
-    /// Returns the ledgers in which a new duration of one of these leases is not committed yet, so that a failover
-    /// would lose it.
-    public func ledgersWithUncommittedExtensions(of held: [WorkerLease]) -> Set<LedgerID> {
+    /// Returns the ledgers that have an uncommitted change to the duration of one of these leases. A failover of such a
+    /// ledger would lose the change.
+    public func ledgersWithUncommittedDurationChanges(of held: [WorkerLease]) -> Set<LedgerID> {
         Set(
             held.map(\.attempt).filter { attempt in
                 guard let index = ledgerIndex(of: attempt.ledger), let tracked = leases.workers[attempt.id] else {
@@ -213,20 +219,20 @@ extension TaskOwner {
     }
 
     /// Handles any message from an attempt's executor: marks the attempt as started, and renews a worker's lease.
-    mutating func recordActivity(of attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
+    mutating func recordExecutorActivity(of attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
         if let duration = leases.workers[attempt.id]?.duration {
-            leases.workers.renew(attempt.id, for: duration, at: now, contactNode: nil)
+            leases.workers.renewLease(of: attempt.id, for: duration, at: now, contactNode: nil)
             updateLeaseTimer(for: attempt)
         }
-        handleAttemptsStarted([attempt], at: now, timestamp: timestamp)
+        recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
     }
 
-    func stopReason(for attempt: AttemptID, _ record: TaskRecord) -> StoppedLease.Reason {
+    func stopReason(for attempt: AttemptID, task record: TaskRecord) -> StoppedLease.Reason {
         if record.status == .cancelled { return .cancelled }
         return record.lease == nil && record.failure?.type == Self.timeoutType ? .timeout : .lost
     }
 
-    private mutating func revokeUnlistedLeases(_ leaseRequest: WorkerLeaseRequest, timestamp: Timestamp) {
+    private mutating func revokeLeasesNotListed(in leaseRequest: WorkerLeaseRequest, timestamp: Timestamp) {
         let held = Set(leaseRequest.held.map(\.attempt))
         for id in leases.workers.tasks(of: leaseRequest.worker) {
             guard let tracked = leases.workers[id], !held.contains(tracked.lease.attempt),
@@ -234,14 +240,15 @@ extension TaskOwner {
                 let record = ledgers[index].primary.state[id],
                 let lease = record.lease, lease.token == tracked.lease.attempt.token
             else { continue }
-            // The request may predate the grant and have arrived late over a replaced link, or the response with the
-            // grant may still be in flight. An at-most-once task therefore waits until its lease expires.
+            // The worker's list may be older than this lease, or the grant may still be on its way to the worker. An
+            // at-most-once task therefore keeps its lease until the lease expires.
             if record.spec.delivery == .atMostOnce { continue }
-            stopTrackingLease(id, in: index)
+            stopTrackingLease(of: id, inLedgerAt: index)
             if lease.isStarted {
-                interruptAttempt(record, lease, isBlamed: true, in: index, timestamp: timestamp)
+                interruptAttempt(
+                    of: record, lease: lease, countsAgainstTask: true, inLedgerAt: index, timestamp: timestamp)
             } else {
-                revokeUnstartedLease(record, lease, in: index, timestamp: timestamp)
+                revokeUnstartedLease(of: record, lease: lease, inLedgerAt: index, timestamp: timestamp)
             }
         }
     }
@@ -255,65 +262,75 @@ extension TaskOwner {
     }
 
     /// Returns whether a worker that serves these types may find a ready task.
-    public func mayHaveReadyTasks(_ types: Set<String>) -> Bool { !isPaused && scheduler.ready.hasStartableTask(types) }
+    public func mayHaveReadyTasks(ofTypes types: Set<String>) -> Bool {
+        !isPaused && scheduler.ready.hasStartableTask(ofTypes: types)
+    }
 
     static let timeoutType = "timeout"
 
-    mutating func checkWorkerLease(of record: TaskRecord, in index: Int, at now: Instant, timestamp: Timestamp) {
-        guard let tracked = leases.workers.takeDueTimer(of: record.id, at: now), let lease = record.lease,
+    mutating func enforceWorkerLeaseDeadlines(
+        of record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
+    ) {
+        guard let tracked = leases.workers.takeLeaseIfTimerIsDue(of: record.id, at: now), let lease = record.lease,
             lease.token == tracked.lease.attempt.token
         else { return }
         if isPaused {
-            // This node may be partitioned, and the worker may be renewing the lease elsewhere.
-            leases.workers.postponeDeadlines(record.id, to: now + Limits.pausedLeaseCheckInterval)
+            // This node may be partitioned, and the worker may be renewing the lease with a new owner, so postpone the
+            // deadlines.
+            leases.workers.postponeDeadlines(of: record.id, to: now + Limits.pausedLeaseCheckInterval)
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if tracked.expiresAt <= now {
-            // A start that crashes the worker immediately is never reported. The second lease without a reported start
-            // therefore counts against the task.
+            // A task that crashes its worker immediately never reports its start. The second lease that ends without a
+            // reported start therefore counts toward the task's crash limit.
             let isBlamed = lease.isStarted || record.unstartedLeases > 0
-            interruptAttempt(record, lease, isBlamed: isBlamed, in: index, timestamp: timestamp)
+            interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: isBlamed, inLedgerAt: index, timestamp: timestamp)
         } else {
             let failure = TaskFailure(
                 type: Self.timeoutType,
                 message: record.spec.timeoutMessage, isRetryable: true)
-            failAttempt(record, lease, failure, by: lease.holder.name, in: index, at: now, timestamp: timestamp)
+            failAttempt(
+                of: record, lease: lease, failure: failure, by: lease.holder.name, inLedgerAt: index, at: now,
+                timestamp: timestamp)
         }
     }
 
     // MARK: Outcomes
 
-    /// Handles a worker's outcome report. The effect `accepted(request)` follows once the resulting entries are
-    /// committed.
+    /// Handles a worker's outcome report. An `accepted` effect for `requestID` is emitted once the resulting entries
+    /// are committed.
     ///
-    /// - Returns: False if this node is not the ledger's primary, or must finish the recovery scan first.
+    /// - Returns: False if this node is not the ledger's primary, or must first finish scanning the ledger after a
+    ///   failover.
     public mutating func receive(
-        _ report: AttemptReport, of holder: NodeID, request: UInt64, at now: Instant, timestamp: Timestamp,
+        _ report: AttemptReport, fromWorker holder: NodeID, requestID: UInt64, at now: Instant, timestamp: Timestamp,
         into effects: inout [OwnerEffect]
     ) -> Bool {
         let attempt = report.attempt
         guard let index = ledgerIndex(of: attempt.ledger) else { return false }
-        ensureRecovered(attempt.id, in: index)
+        recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
         if let record = ledgers[index].primary.state[attempt.id] {
             if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return false }
             if let lease = record.lease, lease.token == attempt.token {
                 guard lease.holder == holder else {
                     // Ignore the report, because the lease belongs to a different holder.
-                    acknowledgeAfterCommit(request: request, in: attempt.ledger)
+                    acknowledgeAfterCommit(requestID: requestID, in: attempt.ledger)
                     return true
                 }
                 // A short attempt can finish before its start is reported.
-                if report.outcome != .released { handleAttemptsStarted([attempt], at: now, timestamp: lease.at) }
-                stopTrackingLease(attempt.id, in: index)
+                if report.outcome != .released { recordAttemptsStarted([attempt], at: now, timestamp: lease.at) }
+                stopTrackingLease(of: attempt.id, inLedgerAt: index)
             }
         }
         receive(report, from: holder, at: now, timestamp: timestamp, into: &effects)
-        acknowledgeAfterCommit(request: request, in: attempt.ledger)
+        acknowledgeAfterCommit(requestID: requestID, in: attempt.ledger)
         return true
     }
 
-    /// Returns whether the ledger has this attempt's own outcome, and not merely an interruption of the attempt.
+    /// Returns whether the ledger has recorded an outcome for this attempt. An interruption does not count as an
+    /// outcome.
     public func hasRecordedOutcome(_ attempt: AttemptID) -> Bool {
         guard let record = task(attempt.id) else { return false }
         if record.finalToken == attempt.token { return true }
@@ -326,6 +343,7 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// How long an owner without a permit extends a worker's lease before checking it again.
+    /// How long a paused owner, which is draining or has lost its permit to start tasks, extends a worker's lease
+    /// before checking it again.
     static let pausedLeaseCheckInterval = Duration.seconds(1)
 }

@@ -29,7 +29,8 @@ public struct TypeRules: Hashable, Sendable {
 public enum BreakerState: Hashable, Sendable {
     /// No task of the type starts until this time.
     case open(until: Instant)
-    /// One task runs at a time, until a task completes.
+    /// The cooldown has ended. Only one task of the type runs at a time, until an attempt succeeds or the breaker opens
+    /// again.
     case halfOpen
 }
 
@@ -41,7 +42,7 @@ struct TypeGate: Sendable {
     /// The number of consecutive failed attempts.
     var failures: UInt32 = 0
     var breakerOpenUntil: Instant?
-    /// Whether the cooldown has ended and no task has completed since.
+    /// Whether the circuit breaker's cooldown has ended and no attempt has succeeded since.
     var isHalfOpen = false
 
     var isBlocked: Bool {
@@ -84,41 +85,46 @@ struct TypeGates: Sendable {
     /// When the earliest cooldown ends, or nil if no breaker is open.
     var nextCooldownEnd: Instant? { isEmpty ? nil : byType.values.compactMap(\.breakerOpenUntil).min() }
 
-    /// Mutates a gate and updates the ready queue's blocked types. Every change to a gate must use this method.
-    private mutating func updateGate(
-        ofType type: String, _ ready: inout FilteredReadyQueue, _ change: (inout TypeGate) -> Void
+    /// Mutates the state of a task type, and then blocks or unblocks the type in the ready queue. Every change to a
+    /// `TypeGate` must use this method.
+    private mutating func modifyGate(
+        ofType type: String, readyQueue: inout FilteredReadyQueue, _ change: (inout TypeGate) -> Void
     ) {
         guard let position = byType.index(forKey: type) else { return }
         change(&byType.values[position])
-        ready.setTypeBlocked(byType[type]?.isBlocked == true, type)
+        readyQueue.setBlocked(byType[type]?.isBlocked == true, taskType: type)
     }
 
     mutating func setRules(
-        _ new: [String: TypeRules], running: [String: [TaskID: LedgerID]], ready: inout FilteredReadyQueue
+        _ rulesByType: [String: TypeRules], runningTasksByType: [String: [TaskID: LedgerID]],
+        readyQueue: inout FilteredReadyQueue
     ) {
-        for type in byType.keys.sorted() where new[type] == nil {
+        for type in byType.keys.sorted() where rulesByType[type] == nil {
             byType[type] = nil
-            ready.setTypeBlocked(false, type)
+            readyQueue.setBlocked(false, taskType: type)
         }
-        for (type, rules) in new.sorted(by: { $0.key < $1.key }) {
+        for (type, rules) in rulesByType.sorted(by: { $0.key < $1.key }) {
             byType[type, default: TypeGate(rules: rules)].rules = rules
-            updateGate(ofType: type, &ready) { gate in
-                gate.running = running[type] ?? [:]
+            modifyGate(ofType: type, readyQueue: &readyQueue) { gate in
+                gate.running = runningTasksByType[type] ?? [:]
                 if rules.breaker == nil { gate.endCooldown(isHalfOpen: false) }
             }
         }
     }
 
     /// Updates the running tasks of a type after a task was leased or its lease ended.
-    mutating func updateRunningTasks(_ record: TaskRecord, in ledger: LedgerID, ready: inout FilteredReadyQueue) {
-        updateGate(ofType: record.spec.type, &ready) {
+    mutating func updateRunningTasks(for record: TaskRecord, in ledger: LedgerID, readyQueue: inout FilteredReadyQueue)
+    {
+        modifyGate(ofType: record.spec.type, readyQueue: &readyQueue) {
             $0.running[record.id] = record.status == .processing ? ledger : nil
         }
     }
 
-    mutating func removeRunningTasks(of ledger: LedgerID, ready: inout FilteredReadyQueue) {
+    mutating func removeRunningTasks(of ledger: LedgerID, readyQueue: inout FilteredReadyQueue) {
         for type in byType.keys.sorted() {
-            updateGate(ofType: type, &ready) { gate in gate.running = gate.running.filter { $0.value != ledger } }
+            modifyGate(ofType: type, readyQueue: &readyQueue) { gate in
+                gate.running = gate.running.filter { $0.value != ledger }
+            }
         }
     }
 
@@ -127,18 +133,18 @@ struct TypeGates: Sendable {
     /// - Parameter hasFailed: Whether the attempt failed with a retryable error. A permanent error is specific to the
     ///   task, and does not count against its type.
     mutating func recordAttemptResult(
-        of type: String, hasFailed: Bool, at now: Instant, ready: inout FilteredReadyQueue
+        ofType type: String, hasFailed: Bool, at now: Instant, readyQueue: inout FilteredReadyQueue
     ) {
-        updateGate(ofType: type, &ready) { $0.recordAttemptResult(hasFailed: hasFailed, at: now) }
+        modifyGate(ofType: type, readyQueue: &readyQueue) { $0.recordAttemptResult(hasFailed: hasFailed, at: now) }
     }
 
-    mutating func endExpiredCooldowns(at now: Instant, ready: inout FilteredReadyQueue) {
+    mutating func endExpiredCooldowns(at now: Instant, readyQueue: inout FilteredReadyQueue) {
         for (type, gate) in byType where gate.breakerOpenUntil.map({ $0 <= now }) ?? false {
-            updateGate(ofType: type, &ready) { $0.endCooldown(isHalfOpen: true) }
+            modifyGate(ofType: type, readyQueue: &readyQueue) { $0.endCooldown(isHalfOpen: true) }
         }
     }
 
-    func waitCause(of type: String) -> WaitCause? {
+    func waitCause(ofType type: String) -> WaitCause? {
         guard let gate = byType[type], gate.isBlocked else { return nil }
         return gate.breakerState.map { .breakerOpen($0) } ?? .typeLimited
     }

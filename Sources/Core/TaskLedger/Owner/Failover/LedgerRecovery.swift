@@ -4,9 +4,11 @@ import ApusPrimitives
 struct LedgerRecovery: Sendable {
     /// The newest task that existed when this node became the primary. Nil if the ledger had no tasks.
     private let newestInheritedTask: TaskID?
-    /// The scan of the inherited tasks, or nil once the scan is complete.
+    /// The scan that rebuilds the in-memory state of the tasks inherited from the previous primary. Nil once the scan
+    /// is complete.
     private var scan: RecoveryScan?
-    /// Tails offered by replicas, which are adopted after the scan.
+    /// Batches of entries that only other replicas had. They are adopted into the ledger once the recovery scan is
+    /// complete.
     private var postponedTails: [[LedgerEntry]] = []
     private(set) var areInheritedEntriesCommitted = false
 
@@ -20,36 +22,39 @@ struct LedgerRecovery: Sendable {
     /// The time of the most recent scan step, or zero once the scan is complete.
     var scanTime: Instant { scan?.now ?? .zero }
 
-    /// Returns whether the task was inherited in a failover, in which case its start must wait for the commit.
+    /// Returns whether the task already existed when this node became the primary. Such a task starts only after its
+    /// lease is committed.
     ///
-    /// A start that crashes the process immediately may leave no record. If the new owner's start left none either, the
-    /// task could crash one node after another without ever being blamed.
+    /// A task that crashes the process immediately would otherwise leave no record of its start. It could then crash
+    /// one node after another without being identified.
     func isInherited(_ id: TaskID) -> Bool { newestInheritedTask.map { id <= $0 } ?? false }
 
     /// Returns whether the task is inherited and has not been recovered yet.
     func awaitsScan(_ record: TaskRecord) -> Bool { scan?.awaitsScan(record) ?? false }
 
-    /// Returns the time until which the node may still start a task whose lease was revoked before the failover.
-    func formerHolderDeadline(of holder: NodeName) -> Instant? { scan?.formerHolderDeadline(holder) }
+    /// Returns the time until which the named node may still start a task whose lease was revoked before the failover.
+    /// Returns nil if it no longer can, or if the recovery scan is complete.
+    func latestPossibleStart(byFormerLeaseHolder holder: NodeName) -> Instant? { scan?.formerHolderDeadline(holder) }
 
-    mutating func advanceClock(to now: Instant) { if let last = scan?.now { scan?.now = max(last, now) } }
+    mutating func advanceScanTime(to now: Instant) { if let last = scan?.now { scan?.now = max(last, now) } }
 
-    /// Advances the scan by one task, and drops the scan at its end.
+    /// Scans the next inherited task and returns the result. Ends the recovery scan when no task remains.
     mutating func advanceScan(in state: LedgerState) -> RecoveryScan.Step {
         let step = scan?.scanNextTask(in: state) ?? .end
         if case .end = step { scan = nil }
         return step
     }
 
-    /// Records that a task was recovered ahead of the scan.
+    /// Records that a task was recovered early, so that the recovery scan skips it.
     mutating func markRecovered(_ id: TaskID) { scan?.markRecovered(id) }
 
     mutating func markInheritedEntriesCommitted() { areInheritedEntriesCommitted = true }
 
-    mutating func postponeTailAdoption(_ tail: [LedgerEntry]) { postponedTails.append(tail) }
+    mutating func postponeAdoption(ofDivergedEntries tail: [LedgerEntry]) { postponedTails.append(tail) }
 
-    /// Removes and returns the postponed tails. Returns none until the scan is complete.
-    mutating func takePostponedTails() -> [[LedgerEntry]] {
+    /// Removes and returns the batches of entries from other replicas whose adoption was postponed. Returns an empty
+    /// array until the recovery scan is complete.
+    mutating func takePostponedDivergedEntries() -> [[LedgerEntry]] {
         guard !isScanning else { return [] }
         defer { postponedTails = [] }
         return postponedTails

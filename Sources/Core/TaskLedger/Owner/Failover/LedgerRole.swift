@@ -5,16 +5,16 @@ public struct LedgerRole: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
     public var backups: [StoreHolder]
-    /// Whether the ledger was created for this node.
+    /// Whether the ledger was created for this node, as opposed to taken over from another node.
     public var isHome: Bool
-    /// Whether the ledger keeps its outcomes for their `resultTTL`, within the limits, although it was created for
-    /// another node.
+    /// Whether the ledger keeps finished tasks for their `resultTTL`, within the retention limits, even though it was
+    /// taken over from another node.
     public var retainsOutcomes: Bool
-    /// The end of the fencing delay, before which an earlier primary may still start tasks (rule R3). Nil if there is
-    /// no delay.
+    /// The time until which an earlier primary may still start the ledger's tasks. This node must start none of them
+    /// before then (rule R3). Nil if no wait is needed.
     public var fencedUntil: Instant?
     /// The key shards that belong to the ledger. `moves` lists the shards that will move to another ledger.
-    public var shards: Set<KeyShard>  // Bound: `Limits.keyShards`.
+    public var shards: Set<KeyShard>  // Bound: one entry per key shard.
     public var moves: [ShardMove]
 
     public init(

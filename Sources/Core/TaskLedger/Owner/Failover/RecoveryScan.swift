@@ -9,7 +9,7 @@ public import ApusPrimitives
 /// Until a task is scanned:
 /// - The task is in no queue and has no timer.
 /// - Its record can be read, but its outcome is not visible, because the outcome may be uncommitted.
-/// - Any change to the task recovers it first (`ensureRecovered`), so that nothing is done twice.
+/// - Any change to the task recovers it first (`recoverTaskIfNotYetScanned`), so that nothing is done twice.
 ///
 /// The ledger's workflows make no decisions until the scan is complete, because they need to know all of their tasks.
 struct RecoveryScan: Sendable {
@@ -19,10 +19,10 @@ struct RecoveryScan: Sendable {
     let formerHolderDeadline: @Sendable (NodeName) -> Instant?
     /// The time of the most recent scan step.
     var now: Instant
-    /// The last high-priority task that was scanned.
+    /// The last high-priority task that was scanned, or nil if none has been scanned yet.
     private var urgent: UrgentTaskKey?
     private var isUrgentDone = false
-    /// The last task that was scanned in ID order.
+    /// The last task that was scanned in ID order, or nil if that phase has not started.
     private var last: TaskID?
     /// Tasks that were recovered ahead of the scan, because they were about to change.
     private var recoveredEarly: Set<TaskID> = []  // Bound: one entry per task of the ledger.
@@ -43,7 +43,8 @@ struct RecoveryScan: Sendable {
 
     enum Step {
         case task(TaskID)
-        /// The task was already recovered, but still counts against the step's budget.
+        /// The task needs no recovery, for example because it was recovered earlier. It still counts toward the batch
+        /// size of the scan.
         case skipped
         case end
     }
@@ -51,7 +52,7 @@ struct RecoveryScan: Sendable {
     /// Advances the scan by one task.
     mutating func scanNextTask(in state: LedgerState) -> Step {
         if !isUrgentDone {
-            if let mark = state.nextUrgentTask(after: urgent) {
+            if let mark = state.nextHighPriorityTask(after: urgent) {
                 urgent = mark
                 return mark.id <= end && !recoveredEarly.contains(mark.id) ? .task(mark.id) : .skipped
             }
@@ -81,6 +82,7 @@ struct UrgentTaskKey: Ordered, Comparable {
 }
 
 extension Limits {
-    /// The number of tasks that one step of the event loop processes, which takes a few milliseconds.
+    /// The maximum number of tasks that a long-running operation processes in one turn of the event loop. Such a batch
+    /// takes a few milliseconds.
     public static let tasksPerStep = 2000
 }

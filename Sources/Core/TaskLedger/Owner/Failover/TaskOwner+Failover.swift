@@ -21,30 +21,31 @@ public import ApusPrimitives
 ///
 /// A restart of the primary follows the same path, because a view raises the term first.
 extension TaskOwner {
-    /// Installs a view. Takes the ledgers that are new to this node from `copies`, and emits `deposed` for the ledgers
-    /// that it has lost.
+    /// Installs a cluster view. Becomes the primary of the ledgers that the view newly assigns to this node, and emits
+    /// `deposed` for the ledgers that this node has lost.
     ///
-    /// This method does not scan inherited tasks, because a node may install many views at once after a disk stall. The
-    /// following turns scan them in batches (`continueRecoveryScan`).
+    /// This method does not scan inherited tasks, because a node may install many views at once after a disk stall.
+    /// Later calls of `continueRecoveryScan` scan them in batches.
     ///
     /// - Parameters:
     ///   - members: The nodes that may hold leases.
     ///   - removedHolderDeadline: Returns the time until which a removed member may still start the tasks that it held,
     ///     or nil if that time has passed.
-    ///   - formerHolderDeadline: Returns the same time for any removed process of a node name. Called while
-    ///     `isRecovering` is true.
-    ///   - copies: Removes and returns this node's sealed replica of a ledger, or returns an empty copy for a new
+    ///   - formerHolderDeadline: Returns the time until which any removed process with the given node name may still
+    ///     start tasks. Called while `isRecovering` is true.
+    ///   - takeReplica: Removes and returns this node's sealed replica of a ledger, or returns an empty copy for a new
     ///     ledger.
-    /// - Returns: One record for each ledger that this node took over after its first term.
+    /// - Returns: One record for each ledger that this node took over in a failover.
     public mutating func install(
         viewNumber: UInt64, roles: [LedgerRole], members: Set<NodeID>,
         removedHolderDeadline: (NodeID) -> Instant? = { _ in nil },
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant? = { _ in nil },
         at now: Instant, timestamp: Timestamp,
-        copies: (LedgerID) -> LedgerCopy, into effects: inout [OwnerEffect]
+        takeReplica: (LedgerID) -> LedgerCopy, into effects: inout [OwnerEffect]
     ) -> [FailoverRecord] {
         var failovers: [FailoverRecord] = []
-        // A ledger that stays on this node in a higher term has no separate replica, so its copy must be carried over.
+        // If this node stays the primary of a ledger in a higher term, it has no separate replica to take, so the
+        // current copy must be carried over.
         var kept: [LedgerID: LedgerCopy] = [:]
         let lost = ledgers.map { ($0.primary.id, $0.primary.term) }.filter { id, term in
             !roles.contains { $0.ledger == id && $0.term == term }
@@ -60,12 +61,12 @@ extension TaskOwner {
         for role in roles {
             if let index = ledgerIndex(of: role.ledger) {
                 ledgers[index].install(role, viewNumber: viewNumber)
-                shortenFencingDelay(index, to: role.fencedUntil, at: now)
+                shortenFencingDelay(ofLedgerAt: index, to: role.fencedUntil, at: now)
                 continue
             }
-            let copy = kept[role.ledger] ?? copies(role.ledger)
-            // A process must never be the primary of a term in which its copy already has entries. Such a view is
-            // obsolete, and a later view may rely on this copy.
+            let copy = kept[role.ledger] ?? takeReplica(role.ledger)
+            // If the copy has already seen entries of this term, or a higher term, the view is obsolete and this
+            // process must not become the primary. Return the copy as a replica, because a later view may rely on it.
             guard role.term > copy.last.term, role.term >= copy.highestTerm else {
                 effects.append(.deposed(copy))
                 continue
@@ -76,9 +77,9 @@ extension TaskOwner {
                     copy, role: role, viewNumber: viewNumber, settings: settings, at: now,
                     formerHolderDeadline: formerHolderDeadline),
                 at: position)
-            if ledgers[position].fencedUntil != nil { scheduler.ready.setFenced(true, role.ledger) }
+            if ledgers[position].fencedUntil != nil { scheduler.ready.setFenced(true, ledger: role.ledger) }
             resultFiles.incrementChangeCount()
-            countRunningTasks(in: position)
+            countRunningTasksTowardTypeLimits(inLedgerAt: position)
             let recovered = ledgers[position].primary.state.usage.unfinishedCount
             if role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
                 ledgers[position].recordPossiblyLostTaskRange(at: now, timestamp: timestamp)
@@ -87,33 +88,34 @@ extension TaskOwner {
                 failovers.append(FailoverRecord(ledger: role.ledger, term: role.term, recovered: recovered))
             }
         }
-        let interrupted = revokeLeases(notHeldBy: members, removedHolderDeadline, at: now, timestamp: timestamp)
+        let interrupted = revokeLeases(
+            notHeldBy: members, removedHolderDeadline: removedHolderDeadline, at: now, timestamp: timestamp)
         for failoverIndex in failovers.indices {
             failovers[failoverIndex].interruptedAttempts = interrupted[failovers[failoverIndex].ledger] ?? 0
         }
         parents.startRescan(at: now)
-        for index in ledgers.indices { ledgers[index].advanceHandover(into: &effects) }
+        for index in ledgers.indices { ledgers[index].advanceShardHandover(into: &effects) }
         var replication: [ReplicationEffect] = []
-        for index in ledgers.indices { ledgers[index].primary.retryPromotions(into: &replication) }
+        for index in ledgers.indices { ledgers[index].primary.retryLearnerPromotions(into: &replication) }
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
         return failovers
     }
 
     /// Counts a new ledger's running tasks against their type limits, without waiting for the recovery scan. Otherwise
     /// a task that is scanned early could exceed a limit.
-    private mutating func countRunningTasks(in index: Int) {
+    private mutating func countRunningTasksTowardTypeLimits(inLedgerAt index: Int) {
         for id in scheduler.gates.isEmpty ? [] : ledgers[index].primary.state.leased {
             guard let record = ledgers[index].primary.state[id] else { continue }
-            scheduler.updateRunningTasksOfType(for: record, in: ledgers[index].primary.id)
+            scheduler.recordLeaseChangeForTypeLimits(of: record, in: ledgers[index].primary.id)
         }
     }
 
-    /// Revokes the leases of nodes that are not members (step 3). Runs for every view, so it also handles members that
-    /// leave.
+    /// Revokes the leases held by nodes that are not members of the view. Called for every view, so it covers both
+    /// failed members and members that leave.
     ///
     /// - Returns: The number of revoked attempts that had started, by ledger.
     private mutating func revokeLeases(
-        notHeldBy members: Set<NodeID>, _ removedHolderDeadline: (NodeID) -> Instant?, at now: Instant,
+        notHeldBy members: Set<NodeID>, removedHolderDeadline: (NodeID) -> Instant?, at now: Instant,
         timestamp: Timestamp
     ) -> [LedgerID: Int] {
         var startedCounts: [LedgerID: Int] = [:]
@@ -124,15 +126,17 @@ extension TaskOwner {
                     !members.contains(lease.holder)
                 else { continue }
                 if lease.isStarted { startedCounts[ledgers[index].primary.id, default: 0] += 1 }
-                revokeLease(record, lease, until: removedHolderDeadline(lease.holder), in: index, at: now, timestamp)
+                revokeLease(
+                    of: record, lease: lease, holderMayStartUntil: removedHolderDeadline(lease.holder),
+                    inLedgerAt: index, at: now, timestamp: timestamp)
             }
         }
         return startedCounts
     }
 
-    /// Gives up a ledger that has another primary or is sealed. Requests that wait for a commit become unconfirmed, and
-    /// executors report to the new primary.
-    public mutating func stepDown(_ ledger: LedgerID, into effects: inout [OwnerEffect]) {
+    /// Stops acting as a ledger's primary, after another node has taken it over or its replicas have rejected this
+    /// node's term. Requests that were waiting for a commit get an `unconfirmed` effect.
+    public mutating func stepDown(asPrimaryOf ledger: LedgerID, into effects: inout [OwnerEffect]) {
         if let copy = removeLedger(ledger, into: &effects) { effects.append(.deposed(copy)) }
     }
 
@@ -149,7 +153,7 @@ extension TaskOwner {
             case .accepted(let request): effects.append(.unconfirmed(request: request))
             case .start: slots.endReservation()
             case .ended(let id): uncommittedOutcomes.remove(id)
-            case .resultSettled(let id): resultFiles.markSettled(id)
+            case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
             case .grant, .settle, .shardsFrozen, .inherited, .markDirty: break
             }
         }
@@ -175,39 +179,43 @@ extension TaskOwner {
     public mutating func continueRecoveryScan(at now: Instant) {
         var remaining = settings.tasksPerStep
         for index in ledgers.indices {
-            ledgers[index].recovery.advanceClock(to: now)
+            ledgers[index].recovery.advanceScanTime(to: now)
             while remaining > 0, ledgers[index].recovery.isScanning {
-                if case .task(let id) = ledgers[index].advanceRecoveryScan() { recoverTask(id, in: index) }
+                if case .task(let id) = ledgers[index].advanceRecoveryScan() {
+                    recoverInheritedTask(id, inLedgerAt: index)
+                }
                 remaining -= 1
             }
         }
     }
 
-    /// Recovers an inherited task ahead of the scan. Call this before changing a task.
-    mutating func ensureRecovered(_ id: TaskID, in index: Int) {
+    /// Rebuilds the in-memory state of a task inherited in a failover, if the recovery scan has not reached the task
+    /// yet. Call this before changing a task.
+    mutating func recoverTaskIfNotYetScanned(_ id: TaskID, inLedgerAt index: Int) {
         guard ledgers[index].recovery.isScanning else { return }
         if let record = ledgers[index].primary.state[id], ledgers[index].recovery.awaitsScan(record) {
-            recoverTask(id, in: index)
+            recoverInheritedTask(id, inLedgerAt: index)
         }
         ledgers[index].recovery.markRecovered(id)
     }
 
-    private mutating func recoverTask(_ id: TaskID, in index: Int) {
+    private mutating func recoverInheritedTask(_ id: TaskID, inLedgerAt index: Int) {
         let now = ledgers[index].recovery.scanTime
-        ledgers[index].primary.repairLaneOrder(of: id)
+        ledgers[index].primary.repairOrderingKeyBlocking(of: id)
         guard let record = ledgers[index].primary.state[id] else { return }
-        indexWorkflowTask(record, in: index)
-        if let holder = record.lastRevokedHolder, let until = ledgers[index].recovery.formerHolderDeadline(of: holder),
+        addToWorkflowIndex(record, inLedgerAt: index)
+        if let holder = record.lastRevokedHolder,
+            let until = ledgers[index].recovery.latestPossibleStart(byFormerLeaseHolder: holder),
             until > now
         {
-            fenceTask(record, until, in: index)
+            preventStart(of: record, until: until, inLedgerAt: index)
         }
         if !record.status.isFinal, let expires = record.expires {
             ledgers[index].setTimer(at: expires, for: id)
         }
         switch record.status {
         case .pending:
-            addToReadyQueue(record, in: index)
+            addToReadyQueue(record, inLedgerAt: index)
         case .scheduled:
             ledgers[index].setTimer(at: record.due ?? now, for: id)
         case .processing:
@@ -216,10 +224,10 @@ extension TaskOwner {
             if lease.workerLeaseMilliseconds == nil {
                 leases.unverified[id] = attempt
             } else {
-                trackWorkerLease(lease, of: attempt, record.spec, at: now)
+                trackWorkerLease(lease, of: attempt, spec: record.spec, at: now)
             }
         case .blocked:
-            trackBlockedTask(record, in: index)
+            trackBlockedTask(record, inLedgerAt: index)
         case .completed, .failed, .cancelled, .expired:
             ledgers[index].primary.whenCommitted(.ended(id))
             uncommittedOutcomes.insert(id)

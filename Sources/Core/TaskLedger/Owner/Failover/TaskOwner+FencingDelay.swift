@@ -18,82 +18,95 @@ public import ApusPrimitives
 ///
 /// The view determines the length of the delay (`LedgerRole.fencedUntil`).
 extension TaskOwner {
-    /// Returns whether a pending task has to wait for the end of a fencing delay.
-    func isFenced(_ id: TaskID, in index: Int) -> Bool {
+    /// Returns whether a pending task must not start yet, because a former primary or lease holder may still start it.
+    func isFenced(_ id: TaskID, inLedgerAt index: Int) -> Bool {
         ledgers[index].fencedUntil != nil || leases.revoked[id] != nil
     }
 
-    /// Adds a task that has become pending to the ready queue, unless its revoked lease still fences it.
-    mutating func addToReadyQueue(_ record: TaskRecord, in index: Int) {
+    /// Adds a pending task to the ready queue. Does nothing if the task's lease was revoked and the former holder may
+    /// still start it.
+    mutating func addToReadyQueue(_ record: TaskRecord, inLedgerAt index: Int) {
         guard leases.revoked[record.id] == nil else { return }
-        scheduler.ready.insert(readyItem(for: record, in: ledgers[index].primary.id))
-        adjustReadyCount(1, of: record.spec.queue, in: index)
+        scheduler.ready.insert(readyQueueItem(for: record, in: ledgers[index].primary.id))
+        adjustReadyCount(by: 1, ofQueue: record.spec.queue, inLedgerAt: index)
     }
 
     /// Updates the ready counts for a task that is no longer pending.
-    mutating func decrementReadyCount(for record: TaskRecord, in index: Int) {
-        if leases.revoked[record.id] == nil { adjustReadyCount(-1, of: record.spec.queue, in: index) }
+    mutating func decrementReadyCount(for record: TaskRecord, inLedgerAt index: Int) {
+        if leases.revoked[record.id] == nil { adjustReadyCount(by: -1, ofQueue: record.spec.queue, inLedgerAt: index) }
     }
 
-    private mutating func adjustReadyCount(_ change: Int, of queue: String, in index: Int) {
-        ledgers[index].adjustReadyCount(change, of: queue)
-        if ledgers[index].fencedUntil == nil { scheduler.adjustReadyCount(change, of: queue) }
+    private mutating func adjustReadyCount(by change: Int, ofQueue queue: String, inLedgerAt index: Int) {
+        ledgers[index].adjustReadyCount(by: change, ofQueue: queue)
+        if ledgers[index].fencedUntil == nil { scheduler.adjustReadyCount(by: change, ofQueue: queue) }
     }
 
-    /// Revokes a lease, and fences the task because its holder may still start it up to `until`.
+    /// Revokes a task's lease. If `holderMayStartUntil` is in the future, the task does not start again before that
+    /// time.
     mutating func revokeLease(
-        _ record: TaskRecord, _ lease: Lease, until: Instant?, in index: Int, at now: Instant, _ timestamp: Timestamp
+        of record: TaskRecord, lease: Lease, holderMayStartUntil: Instant?, inLedgerAt index: Int, at now: Instant,
+        timestamp: Timestamp
     ) {
-        // Fence the task even if the interruption finishes it, because a client may retry it before the holder's permit
-        // has expired.
-        if let until, until > now { fenceTask(record, until, in: index) }
-        // A start that crashes the process immediately is never reported. The second lease without a reported start
-        // therefore counts against the task.
+        // Set the delay even if the interruption finishes the task, because a client may retry the task while the
+        // former holder can still start it.
+        if let holderMayStartUntil, holderMayStartUntil > now {
+            preventStart(of: record, until: holderMayStartUntil, inLedgerAt: index)
+        }
+        // A task that crashes its process immediately never reports its start. The second lease that ends without a
+        // reported start therefore counts toward the task's crash limit.
         interruptAttempt(
-            record, lease, isBlamed: lease.isStarted || record.unstartedLeases > 0, in: index, timestamp: timestamp)
+            of: record, lease: lease, countsAgainstTask: lease.isStarted || record.unstartedLeases > 0,
+            inLedgerAt: index, timestamp: timestamp)
     }
 
-    /// Keeps a task from starting before `until`, the time up to which its last holder may still start it.
-    mutating func fenceTask(_ record: TaskRecord, _ until: Instant, in index: Int) {
+    /// Prevents a task from starting before `until`, because its former lease holder may still start it up to that
+    /// time.
+    mutating func preventStart(of record: TaskRecord, until: Instant, inLedgerAt index: Int) {
         let former = leases.revoked.updateValue(until, forKey: record.id)
-        if let former, former != until { removeTimer(at: former, for: record.id, in: index) }
+        if let former, former != until { removeTimer(at: former, for: record.id, inLedgerAt: index) }
         ledgers[index].setTimer(at: until, for: record.id)
     }
 
-    /// Shortens fencing delays that are now known to end earlier than a view specified.
+    /// Shortens each ledger's wait after a failover (its fencing delay), if the former primary is now known to stop
+    /// earlier than the view assumed.
     ///
     /// - Parameter fencedUntil: Returns the end of a ledger's delay, or nil if the ledger needs no delay.
-    public mutating func shortenFencingDelays(_ fencedUntil: (LedgerID) -> Instant?, at now: Instant) {
-        for index in ledgers.indices { shortenFencingDelay(index, to: fencedUntil(ledgers[index].primary.id), at: now) }
+    public mutating func shortenFencingDelays(to fencedUntil: (LedgerID) -> Instant?, at now: Instant) {
+        for index in ledgers.indices {
+            shortenFencingDelay(ofLedgerAt: index, to: fencedUntil(ledgers[index].primary.id), at: now)
+        }
     }
 
-    /// Shortens one ledger's fencing delay. Never starts or extends a delay.
-    mutating func shortenFencingDelay(_ index: Int, to until: Instant?, at now: Instant) {
+    /// Shortens one ledger's wait after a failover (its fencing delay) so that it ends at `until`, or now if `until` is
+    /// nil. Never starts or extends a delay.
+    mutating func shortenFencingDelay(ofLedgerAt index: Int, to until: Instant?, at now: Instant) {
         ledgers[index].shortenFencingDelay(to: until ?? now)
-        endFencingDelayIfElapsed(index, at: now)
+        endFencingDelayIfElapsed(ofLedgerAt: index, at: now)
     }
 
-    /// When the earliest fencing delay of a ledger ends, or nil if no ledger is fenced.
+    /// The earliest time at which one of the ledgers may resume starting tasks after a failover. Nil if no ledger is
+    /// waiting.
     var nextFencingDelayEnd: Instant? { ledgers.lazy.compactMap(\.fencedUntil).min() }
 
     mutating func endElapsedFencingDelays(at now: Instant) {
-        for index in ledgers.indices { endFencingDelayIfElapsed(index, at: now) }
+        for index in ledgers.indices { endFencingDelayIfElapsed(ofLedgerAt: index, at: now) }
     }
 
-    private mutating func endFencingDelayIfElapsed(_ index: Int, at now: Instant) {
+    private mutating func endFencingDelayIfElapsed(ofLedgerAt index: Int, at now: Instant) {
         guard ledgers[index].endFencingDelayIfElapsed(at: now) else { return }
         scheduler.endFencingDelay(of: ledgers[index].primary.id, readyCounts: ledgers[index].readyCountByQueue)
     }
 
-    /// The number of this node's pending tasks that are in a fencing delay.
+    /// The number of this node's pending tasks that cannot start yet, because a former primary or lease holder may
+    /// still start them.
     public var fencedTaskCount: Int {
         ledgers.reduce(0) { $0 + ($1.fencedUntil == nil ? 0 : $1.readyCountByQueue.values.reduce(0, +)) }
             + leases.revoked.keys.count { task($0)?.status == .pending }
     }
 
-    /// Returns the end of a ledger's fencing delay. Returns nil if the ledger is not fenced, or if this node is not its
-    /// primary.
-    public func fencedUntil(_ ledger: LedgerID) -> Instant? {
+    /// Returns the time at which a ledger's tasks may start again after a failover. Returns nil if they may start now,
+    /// or if this node is not the ledger's primary.
+    public func fencingDelayEnd(of ledger: LedgerID) -> Instant? {
         ledgerIndex(of: ledger).flatMap { ledgers[$0].fencedUntil }
     }
 }

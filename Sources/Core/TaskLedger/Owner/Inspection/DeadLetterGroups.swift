@@ -6,7 +6,8 @@ public struct DeadLetterGroup: Hashable, Sendable {
     public struct Signature: Hashable, Comparable, Sendable {
         /// The error type, or nil if the group combines several types.
         public var error: String?
-        /// The pattern of the error causes, or nil if the group combines several patterns.
+        /// The error message with its variable parts replaced by `*`, or nil if the group combines several such
+        /// patterns.
         public var message: String?
 
         public init(error: String?, message: String?) {
@@ -21,9 +22,9 @@ public struct DeadLetterGroup: Hashable, Sendable {
 
     public var signature: Signature
     public var count: Int
-    /// Up to `Limits.namesPerGroup` of the dead letters' queues.
-    public var queues: Set<String>  // Bound: `Limits.namesPerGroup`.
-    public var taskTypes: Set<String>  // Bound: `Limits.namesPerGroup`.
+    /// The queues of the group's dead letters, at most `Limits.namesPerGroup`.
+    public var queues: Set<String>  // Bound: at most `Limits.namesPerGroup` entries.
+    public var taskTypes: Set<String>  // Bound: at most `Limits.namesPerGroup` entries.
     /// When the newest dead letter failed.
     public var newest: Timestamp
     public var oldest: Timestamp
@@ -45,8 +46,8 @@ public struct DeadLetterGroup: Hashable, Sendable {
 
     fileprivate mutating func add(_ other: DeadLetterGroup) {
         count += other.count
-        queues.insertUpToLimit(from: other.queues)
-        taskTypes.insertUpToLimit(from: other.taskTypes)
+        queues.insertUpToGroupNameLimit(from: other.queues)
+        taskTypes.insertUpToGroupNameLimit(from: other.taskTypes)
         oldest = min(oldest, other.oldest)
         guard (other.newest, other.sample) > (newest, sample) else { return }
         newest = other.newest
@@ -59,7 +60,7 @@ public struct DeadLetterGroup: Hashable, Sendable {
 /// An owner keeps only as many groups as fit in a response. It merges further groups by error type alone, and finally
 /// into one group, so that every dead letter is counted.
 public struct DeadLetterGroups: Hashable, Sendable {
-    private var bySignature: [DeadLetterGroup.Signature: DeadLetterGroup] = [:]  // Bound: twice the group limit.
+    private var bySignature: [DeadLetterGroup.Signature: DeadLetterGroup] = [:]  // Bound: about twice `Limits.deadLetterGroups` entries per owner.
     /// The number of dead letters that were scanned, whether or not they matched.
     public var searched = 0
 
@@ -88,10 +89,10 @@ public struct DeadLetterGroups: Hashable, Sendable {
                 DeadLetterGroup.Signature(
                     error: failure?.type ?? "unknown", message: failure.map { ErrorCause(of: $0).pattern } ?? ""),
                 count: 1, queues: [record.spec.queue], taskTypes: [record.spec.type], newest: at, oldest: at,
-                sample: record.id), keeping: Limits.deadLetterGroups)
+                sample: record.id), maxGroups: Limits.deadLetterGroups)
     }
 
-    private mutating func add(_ group: DeadLetterGroup, keeping limit: Int = Int.max / 2) {
+    private mutating func add(_ group: DeadLetterGroup, maxGroups limit: Int = Int.max / 2) {
         var group = group
         if bySignature[group.signature] == nil, bySignature.count >= limit {
             group.signature.message = nil
@@ -101,7 +102,7 @@ public struct DeadLetterGroups: Hashable, Sendable {
     }
 }
 
-/// The state of a scan that groups dead letters over several steps.
+/// The state of a scan that groups dead letters in batches, across several turns of the event loop.
 public struct DeadLetterGroupScan: Sendable {
     public fileprivate(set) var groups = DeadLetterGroups()
     public fileprivate(set) var isComplete = false
@@ -111,10 +112,11 @@ public struct DeadLetterGroupScan: Sendable {
 }
 
 extension LedgerInspector {
-    /// Performs one step of the scan. Call this until `scan.isComplete`.
-    public func groupDeadLetters(_ scan: inout DeadLetterGroupScan, where matches: (TaskRecord) -> Bool) {
+    /// Adds the next batch of matching dead letters to the scan's groups. Call this repeatedly until `scan.isComplete`
+    /// is true.
+    public func advanceDeadLetterGroupScan(_ scan: inout DeadLetterGroupScan, where matches: (TaskRecord) -> Bool) {
         var (cursor, groups) = (scan.cursor, scan.groups)
-        scan.isComplete = scanDeadLetters(&cursor) { record in
+        scan.isComplete = visitNextDeadLetters(from: &cursor) { record in
             groups.searched += 1
             if matches(record) { groups.add(record) }
         }

@@ -9,7 +9,8 @@ struct DeadLetterCursor: Sendable {
     fileprivate var last: DeadLetterKey?
 }
 
-/// The state of a search for the newest matching dead letters, which takes several steps.
+/// The state of a search for the newest matching dead letters. The search runs in batches, across several turns of the
+/// event loop.
 ///
 /// A node has few dead letters compared with its tasks, so the search scans all dead letters and no other tasks.
 public struct DeadLetterSearch: Sendable {
@@ -44,15 +45,16 @@ public struct DeadLetterSearch: Sendable {
 }
 
 extension LedgerInspector {
-    /// Performs one step of the search, and returns whether the search is complete.
+    /// Searches the next batch of dead letters, and returns whether the search is complete.
     public func advanceDeadLetterSearch(_ search: inout DeadLetterSearch, where matches: (TaskRecord) -> Bool) -> Bool {
         var cursor = search.cursor
         defer { search.cursor = cursor }
-        return scanDeadLetters(&cursor) { search.addIfMatching($0, matches: matches) }
+        return visitNextDeadLetters(from: &cursor) { search.addIfMatching($0, matches: matches) }
     }
 
-    /// Visits the next batch of visible dead letters, and returns whether the scan is complete.
-    func scanDeadLetters(_ cursor: inout DeadLetterCursor, _ visit: (TaskRecord) -> Void) -> Bool {
+    /// Calls `visit` for the next batch of dead letters, skipping those whose failure is not committed yet. Returns
+    /// whether the scan is complete.
+    func visitNextDeadLetters(from cursor: inout DeadLetterCursor, _ visit: (TaskRecord) -> Void) -> Bool {
         var remaining = min(settings.tasksPerStep, Limits.deadLettersPerStep)
         for owned in ledgers where cursor.ledger.map({ $0 <= owned.primary.id }) ?? true {
             if cursor.ledger != owned.primary.id { cursor = DeadLetterCursor(ledger: owned.primary.id) }
@@ -69,6 +71,7 @@ extension LedgerInspector {
 }
 
 extension Limits {
-    /// The maximum number of dead letters whose error messages one step reads, because messages may be long.
+    /// The maximum number of dead letters whose error messages are read in one turn of the event loop. The limit is
+    /// low, because messages may be long.
     static let deadLettersPerStep = 100
 }

@@ -21,12 +21,12 @@ public struct ErrorCause: Hashable, Sendable {
     }
 
     public let type: String
-    /// One line of at most `Limits.causeBytes` bytes, without the error type. May be empty.
+    /// A one-line description of the error, without the error type and at most `Limits.causeBytes` long. May be empty.
     public private(set) var cause = ""
     public private(set) var location: Location?
     /// The version of the code that failed, if the worker reported it.
     public private(set) var version: String?
-    /// The rest of the message, such as a stack trace.
+    /// The part of the error message that contains details such as a stack trace. Nil if the message has no such part.
     public private(set) var trace: String?
 
     public init(of failure: TaskFailure) {
@@ -35,16 +35,16 @@ public struct ErrorCause: Hashable, Sendable {
             Substring($0.last == 13 ? $0.dropLast() : $0)
         }
         if lines[0].hasPrefix("  + Exception Group Traceback") {
-            lines = ["Traceback ("] + lines.compactMap(Self.strippingGroupBorder)
+            lines = ["Traceback ("] + lines.compactMap(Self.strippingExceptionGroupBorder)
         }
         guard let start = lines.firstIndex(where: { !$0.isEmpty }) else { return }
         var line = lines[start]
-        // An exception without a message has no first line.
+        // The location is normally on the second line, but is on the first line if the exception has no message.
         if let locationLine = lines.prefix(2).firstIndex(where: { $0.hasPrefix("  at ") }),
-            parseApusLocation(lines[locationLine].dropFirst(5))
+            tryParseClientLibraryLocation(lines[locationLine].dropFirst(5))
         {
             line = locationLine == 0 ? "" : lines[0]
-            trace = Self.joinedTrace(lines[(locationLine + 1)...])
+            trace = Self.stackTrace(joining: lines[(locationLine + 1)...])
         } else if line.hasPrefix("Traceback (") || line.hasPrefix("... ") || line.hasPrefix("  "),
             let last = lines.lastIndex(where: { $0.hasPrefix(Self.pythonFramePrefix) })
         {
@@ -57,15 +57,17 @@ public struct ErrorCause: Hashable, Sendable {
         } else {
             let frames = lines[start...].dropFirst().lazy.filter { $0.hasPrefix("    at ") }
             location = frames.first { !Self.isLibraryFrame($0) }.flatMap(Self.parseJavaScriptFrame)
-            trace = Self.joinedTrace(lines[(start + 1)...])
+            trace = Self.stackTrace(joining: lines[(start + 1)...])
         }
-        cause = String(removingTypePrefix(line)).truncatedPrefix(maxBytes: Limits.causeBytes)
+        cause = String(removingErrorTypePrefix(from: line)).truncatedPrefix(maxBytes: Limits.causeBytes)
     }
 
-    /// The `ErrorPattern` of the cause, or of the location if the cause is empty.
+    /// The cause with its variable parts replaced by `*` (see `ErrorPattern`). Uses the source location instead if the
+    /// cause is empty.
     public var pattern: String { ErrorPattern(of: cause.isEmpty ? location?.stableText ?? "" : cause).text }
 
-    /// Returns an ID that is the same for all failures that one bug causes in tasks of this type.
+    /// Returns the ID of this error's group. Failures of one task type get the same ID if they have the same error
+    /// type, message pattern and source location.
     public func errorGroupID(forTaskType taskType: String) -> ErrorGroupID {
         ErrorGroupID(of: [taskType, type, ErrorPattern(of: cause).text, location?.stableText ?? ""])
     }
@@ -74,26 +76,26 @@ public struct ErrorCause: Hashable, Sendable {
 
     /// Removes the border that Python draws around the members of an exception group. Returns nil for a line that has
     /// only the border.
-    private static func strippingGroupBorder(_ line: Substring) -> Substring? {
+    private static func strippingExceptionGroupBorder(from line: Substring) -> Substring? {
         let text = line.drop { $0 == " " }
         return text.hasPrefix("| ") ? text.dropFirst(2) : nil
     }
 
     /// Removes a leading error type: `shop.errors.PaymentError: card expired` becomes `card expired`.
-    private func removingTypePrefix(_ line: Substring) -> Substring {
+    private func removingErrorTypePrefix(from line: Substring) -> Substring {
         let head = line.prefix { $0 != ":" && $0 != " " }
         guard head == type || head.hasSuffix("." + type) else { return line }
         let remainder = line[head.endIndex...]
         return remainder.isEmpty || remainder.hasPrefix(": ") ? remainder.dropFirst(2) : line
     }
 
-    private mutating func parseApusLocation(_ text: Substring) -> Bool {
+    private mutating func tryParseClientLibraryLocation(_ text: Substring) -> Bool {
         // A directory name may contain " in ", so the search starts at the line number.
         guard let first = text.firstIndex(of: ":"), let (end, remainder) = text[first...].splitOnce(at: " in "),
             let colon = end.lastIndex(of: ":")
         else { return false }
         let (function, app) = remainder.splitOnce(at: ", ") ?? (remainder, "")
-        location = Self.makeLocation(text[..<colon], end[colon...].dropFirst(), function)
+        location = Self.makeLocation(path: text[..<colon], lineNumber: end[colon...].dropFirst(), function: function)
         if location != nil, !app.isEmpty { version = String(app).truncatedPrefix(maxBytes: Limits.errorLocationBytes) }
         return location != nil
     }
@@ -102,7 +104,7 @@ public struct ErrorCause: Hashable, Sendable {
         guard let (path, remainder) = line.dropFirst(pythonFramePrefix.count).splitOnce(at: "\", line "),
             let (number, function) = remainder.splitOnce(at: ", in ")
         else { return nil }
-        return makeLocation(path, number, function)
+        return makeLocation(path: path, lineNumber: number, function: function)
     }
 
     /// Parses a frame such as `at charge (/app/shop/pay.js:88:11)`, with or without the function name.
@@ -110,10 +112,10 @@ public struct ErrorCause: Hashable, Sendable {
         let (function, spot) = line.dropFirst(7).splitOnce(at: " (") ?? ("<anonymous>", line.dropFirst(7))
         let parts = spot.split(separator: ":")
         guard parts.count >= 3 else { return nil }
-        return makeLocation(parts[parts.count - 3], parts[parts.count - 2], function)
+        return makeLocation(path: parts[parts.count - 3], lineNumber: parts[parts.count - 2], function: function)
     }
 
-    private static func makeLocation(_ path: Substring, _ line: Substring, _ function: Substring) -> Location? {
+    private static func makeLocation(path: Substring, lineNumber line: Substring, function: Substring) -> Location? {
         guard let line = UInt32(line), !function.isEmpty else { return nil }
         let file = path.split { $0 == "/" || $0 == "\\" }.suffix(2).joined(separator: "/")
         return Location(
@@ -127,7 +129,7 @@ public struct ErrorCause: Hashable, Sendable {
         }
     }
 
-    private static func joinedTrace(_ lines: ArraySlice<Substring>) -> String? {
+    private static func stackTrace(joining lines: ArraySlice<Substring>) -> String? {
         let remainder = lines.drop(while: \.isEmpty)
         return remainder.isEmpty ? nil : remainder.joined(separator: "\n")
     }
@@ -162,8 +164,8 @@ public struct ErrorGroupID: Hashable, Comparable, Sendable, CustomStringConverti
 }
 
 extension Substring {
-    /// Returns the text before and after the first occurrence of an ASCII separator. Compares bytes, which is much
-    /// faster than comparing characters.
+    /// Returns the text before and after the first occurrence of an ASCII separator, or nil if the separator does not
+    /// occur. Compares bytes, which is much faster than comparing characters.
     fileprivate func splitOnce(at separator: String) -> (Substring, Substring)? {
         var start = utf8.startIndex
         while let first = separator.utf8.first, let found = utf8[start...].firstIndex(of: first) {
@@ -178,6 +180,7 @@ extension Substring {
 
 extension Limits {
     public static let causeBytes = 256
-    /// The maximum bytes of each of an error's file name, function name and version.
+    /// The maximum length in bytes of the file name, function name or code version that is parsed from an error
+    /// message.
     public static let errorLocationBytes = 128
 }

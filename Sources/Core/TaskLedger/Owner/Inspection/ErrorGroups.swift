@@ -1,6 +1,7 @@
 public import ApusPrimitives
 
-/// The failures that one bug causes in one task type.
+/// The failures of one task type that have the same error type, message pattern and source location, and so probably
+/// the same bug.
 public struct ErrorGroup: Hashable, Sendable {
     public var id: ErrorGroupID
     public var taskType: String
@@ -16,12 +17,12 @@ public struct ErrorGroup: Hashable, Sendable {
     public var failed: UInt64 = 0
     /// The current number of tasks in backoff after this error.
     public var retrying: UInt64 = 0
-    /// The number of failed attempts that the current owners have observed.
+    /// The number of attempts that have failed with this error, as counted by the tasks' current owners.
     public var attempts: UInt64 = 0
-    /// The failed attempts of the last hour, keyed by minutes since 1970.
-    public var minutes: [Int64: UInt64] = [:]  // Bound: `Limits.errorMinutes`.
-    public var versions: Set<String> = []  // Bound: `Limits.namesPerGroup`.
-    public var queues: Set<String> = []  // Bound: `Limits.namesPerGroup`.
+    /// The number of failed attempts in each minute of the last hour, keyed by minutes since 1970.
+    public var minutes: [Int64: UInt64] = [:]  // Bound: at most `Limits.errorMinutes` entries.
+    public var versions: Set<String> = []  // Bound: at most `Limits.namesPerGroup` entries.
+    public var queues: Set<String> = []  // Bound: at most `Limits.namesPerGroup` entries.
 
     public init(
         id: ErrorGroupID, taskType: String, type: String, cause: String, location: String?, sample: TaskID,
@@ -58,8 +59,8 @@ public struct ErrorGroup: Hashable, Sendable {
         attempts &+= other.attempts
         minutes.merge(other.minutes, uniquingKeysWith: &+)
         while minutes.count > Limits.errorMinutes, let oldest = minutes.keys.min() { minutes[oldest] = nil }
-        versions.insertUpToLimit(from: other.versions)
-        queues.insertUpToLimit(from: other.queues)
+        versions.insertUpToGroupNameLimit(from: other.versions)
+        queues.insertUpToGroupNameLimit(from: other.queues)
     }
 
     public static func minutesSinceEpoch(of time: Timestamp) -> Int64 { time.milliseconds / 60_000 }
@@ -67,7 +68,7 @@ public struct ErrorGroup: Hashable, Sendable {
 
 /// Errors grouped by their cause.
 public struct ErrorGroups: Hashable, Sendable {
-    private var byID: [ErrorGroupID: ErrorGroup] = [:]  // Bound: `Limits.errorGroups`.
+    private var byID: [ErrorGroupID: ErrorGroup] = [:]  // Bound: at most `Limits.errorGroups` entries.
     /// The number of tasks with errors that are in no group, because there were too many tasks or groups.
     public var ungrouped: UInt64 = 0
 
@@ -95,7 +96,8 @@ public struct ErrorGroups: Hashable, Sendable {
     }
 }
 
-/// The state of a scan that groups the errors of dead letters and retrying tasks over several steps.
+/// The state of a scan that groups the errors of dead letters and retrying tasks. The scan runs in batches, across
+/// several turns of the event loop.
 public struct ErrorGroupScan: Sendable {
     public fileprivate(set) var groups = ErrorGroups()
     fileprivate var deadLetterCursor = DeadLetterCursor()
@@ -108,9 +110,10 @@ public struct ErrorGroupScan: Sendable {
 }
 
 extension LedgerInspector {
-    /// Performs one step of the scan, and returns whether the scan is complete.
-    public func groupErrors(_ scan: inout ErrorGroupScan, where matches: (TaskRecord) -> Bool) -> Bool {
-        func add(_ record: TaskRecord, to groups: inout ErrorGroups) {
+    /// Adds the errors of the next batch of matching tasks to the scan's groups, and returns whether the scan is
+    /// complete.
+    public func advanceErrorGroupScan(_ scan: inout ErrorGroupScan, where matches: (TaskRecord) -> Bool) -> Bool {
+        func addFailure(of record: TaskRecord, to groups: inout ErrorGroups) {
             guard let failure = record.failure, matches(record) else { return }
             let time = record.finishedAt ?? record.history.steps.last?.at ?? record.id.createdAt
             var group = ErrorGroup(failure, of: record, at: time)
@@ -119,7 +122,7 @@ extension LedgerInspector {
         }
         guard scan.hasScannedDeadLetters else {
             var position = scan.deadLetterCursor
-            let isComplete = scanDeadLetters(&position) { add($0, to: &scan.groups) }
+            let isComplete = visitNextDeadLetters(from: &position) { addFailure(of: $0, to: &scan.groups) }
             (scan.deadLetterCursor, scan.hasScannedDeadLetters) = (position, isComplete)
             return false
         }
@@ -136,7 +139,7 @@ extension LedgerInspector {
                 remaining -= 1
                 scan.scannedRetries += 1
                 scan.retryCursors[owned.primary.id] = retrying[position]
-                if let record = owned.primary.state[retrying[position]] { add(record, to: &scan.groups) }
+                if let record = owned.primary.state[retrying[position]] { addFailure(of: record, to: &scan.groups) }
             }
         }
         return true
@@ -145,7 +148,7 @@ extension LedgerInspector {
 
 extension Set<String> {
     /// Inserts names from `others` until the set has `Limits.namesPerGroup` elements.
-    mutating func insertUpToLimit(from others: Set<String>) {
+    mutating func insertUpToGroupNameLimit(from others: Set<String>) {
         for name in others.sorted() where count < Limits.namesPerGroup { insert(name) }
     }
 }
@@ -154,6 +157,7 @@ extension Limits {
     /// The maximum number of distinct error groups.
     public static let errorGroups = 500
     public static let errorMinutes = 60
-    /// The maximum number of retrying tasks whose errors one owner reads for one response, newest first.
+    /// The maximum number of retrying tasks that one owner scans when it groups errors. The newest tasks are scanned
+    /// first.
     public static let groupedRetries = 10_000
 }

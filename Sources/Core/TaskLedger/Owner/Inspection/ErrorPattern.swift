@@ -8,7 +8,8 @@ public struct ErrorPattern: Hashable, Sendable {
     /// The pattern, at most `maxBytes` of UTF-8.
     public let text: String
 
-    /// The same as the limit for an error filter, so that every pattern is a valid filter.
+    /// The maximum length of a pattern in bytes. It equals the limit for an error filter, so that every pattern can be
+    /// used as a filter.
     static let maxBytes = Limits.errorFilterBytes
     /// The maximum number of bytes that are read from a message.
     private static let maxScannedBytes = 512
@@ -17,8 +18,8 @@ public struct ErrorPattern: Hashable, Sendable {
     public init(of message: String) {
         var message = message
         text = message.withUTF8 { all in
-            var reader = PatternReader(text: all.prefix(all.endOfCharacter(before: Self.maxScannedBytes)))
-            reader.readAll(upTo: Self.maxBytes)
+            var reader = PatternReader(text: all.prefix(all.lastCharacterBoundary(atOrBefore: Self.maxScannedBytes)))
+            reader.buildPattern(maxBytes: Self.maxBytes)
             return String(decoding: reader.pattern, as: UTF8.self)
         }
     }
@@ -41,12 +42,12 @@ private struct PatternReader {
         pattern.reserveCapacity(text.count)
     }
 
-    mutating func readAll(upTo limit: Int) {
+    mutating func buildPattern(maxBytes limit: Int) {
         while position < text.endIndex, pattern.count < limit {
             let byte = text[position]
             if byte.isLetterOrDigit {
-                readWord()
-            } else if byte.isQuote, let end = endOfQuote() {
+                appendNextWordOrWildcard()
+            } else if byte.isQuote, let end = indexOfClosingQuote() {
                 pattern += [byte, ErrorPattern.wildcard, byte]
                 position = end + 1
             } else {
@@ -54,12 +55,12 @@ private struct PatternReader {
                 position += 1
             }
         }
-        pattern.removeSubrange(pattern.endOfCharacter(before: limit)...)
+        pattern.removeSubrange(pattern.lastCharacterBoundary(atOrBefore: limit)...)
     }
 
-    /// Returns the index of the closing quote, or nil if there is none. An apostrophe within or after a word opens no
-    /// quote.
-    private mutating func endOfQuote() -> Int? {
+    /// Returns the index of the quote that closes the quote at the current position, or nil if there is none. An
+    /// apostrophe within or after a word does not start a quotation.
+    private mutating func indexOfClosingQuote() -> Int? {
         guard position == text.startIndex || !text[position - 1].isLetterOrDigit,
             !unterminatedQuotes.contains(text[position])
         else { return nil }
@@ -72,7 +73,7 @@ private struct PatternReader {
         return nil
     }
 
-    private mutating func readWord() {
+    private mutating func appendNextWordOrWildcard() {
         if let end = endOfUUID {
             position = end
             return appendWildcard()
@@ -80,7 +81,7 @@ private struct PatternReader {
         let start = position
         var digits = 0
         var isHexadecimal = true
-        // Detects a number with a unit or an ID, such as `30ms` or `7f3a`.
+        // Whether a letter follows a digit in the word, as in a number with a unit (`30ms`) or an ID (`7f3a`).
         var isMixed = false
         while position < text.endIndex, text[position].isLetterOrDigit {
             let byte = text[position]
@@ -100,8 +101,8 @@ private struct PatternReader {
         }
     }
 
-    /// Appends a wildcard, or merges it with the previous one, so that one wildcard replaces all of `10.0.0.1:9000` or
-    /// `2030-01-31T08:30:00.7Z`.
+    /// Appends a wildcard. If only a separator follows the previous wildcard, merges the two instead, so that one
+    /// wildcard replaces all of `10.0.0.1:9000` or `2030-01-31T08:30:00.7Z`.
     private mutating func appendWildcard() {
         if pattern.count >= 2, pattern[pattern.count - 2] == ErrorPattern.wildcard,
             ".:,-+/_".utf8.contains(pattern[pattern.count - 1])
@@ -130,7 +131,7 @@ private struct PatternReader {
 
 extension Collection<UInt8> where Index == Int {
     /// Returns the greatest length up to `limit` that does not split a UTF-8 sequence.
-    fileprivate func endOfCharacter(before limit: Int) -> Int {
+    fileprivate func lastCharacterBoundary(atOrBefore limit: Int) -> Int {
         guard limit < count else { return count }
         var end = limit
         while end > 0, self[end] & 0xC0 == 0x80 { end -= 1 }

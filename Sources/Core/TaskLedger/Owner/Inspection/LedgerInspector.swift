@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// Read-only searches and statistics over all ledgers of an owner. Each search is in the file of its state, such as
-/// `TaskSearch`.
+/// Read-only searches and statistics over all ledgers of an owner. Each search is an extension in the file that
+/// declares its state type, such as `TaskSearch.swift`.
 ///
-/// Get a new inspector from `TaskOwner.inspector` for each call, and never store one: it shares the owner's buffers, so
-/// the owner's next change would have to copy them.
+/// Get a new inspector from `TaskOwner.inspector` for each call, and never store one. An inspector shares the owner's
+/// buffers, so the owner's next change would have to copy them.
 public struct LedgerInspector {
     let ledgers: [OwnedLedger]
     let settings: TaskOwner.Settings
@@ -39,7 +39,8 @@ public struct LedgerInspector {
             bytes: ledgers.map(\.primary.state.keys.cost).max() ?? 0, limit: settings.maxKeyBytes)
     }
 
-    /// Returns the number of tasks in each queue, indexed by the raw value of their status and sorted by queue.
+    /// Returns each queue's task counts, sorted by queue name. The counts are indexed by the raw value of the task
+    /// status.
     public func statusCountsByQueue() -> [(queue: String, counts: [Int])] {
         var total: [String: [Int]] = [:]
         for owned in ledgers {
@@ -55,27 +56,28 @@ public struct LedgerInspector {
         ledgers.flatMap { $0.primary.state.startedTasks(by: holder) }
     }
 
-    /// The detached results of this node's completed tasks, sorted by ledger and task ID, for checking their holders.
+    /// The results of this node's completed tasks that are stored as files, sorted by ledger and task ID. Used to check
+    /// the nodes that store the files.
     public var detachedResults: [(id: ResultID, result: DetachedResult)] {
         ledgers.flatMap { owned in
             owned.primary.state.detached.sorted().compactMap { owned.primary.state[$0]?.detachedResult }
         }
     }
 
-    /// The finished tasks that this node keeps, excluding dead letters, and the number that it had to evict early.
+    /// Statistics about the finished tasks that this node keeps, excluding dead letters.
     public struct OutcomeSummary: Sendable, Hashable {
         public var count: Int
         public var cost: Int
-        /// Outcomes evicted before their `result_ttl` and not stored in the registry. Counted since the process
-        /// started.
+        /// The number of outcomes that were evicted before their `result_ttl` expired and without being stored in the
+        /// Redis registry, since the process started.
         public var evictedEarly: UInt64
     }
 
-    /// The dead letters that this node keeps, and the number that it had to evict.
+    /// Statistics about the dead letters that this node keeps or has had to evict.
     public struct DeadLetterSummary: Sendable, Hashable {
         public var count: Int
         public var cost: Int
-        /// When the oldest dead letter failed.
+        /// The time at which the oldest dead letter failed, or nil if there are no dead letters.
         public var oldest: Timestamp?
         /// The number of dead letters evicted because of the limits since the process started.
         public var dropped: UInt64

@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// An ordering key whose first task has kept the others waiting for at least `Limits.stalledKeyAge`.
 public struct StalledKey: Hashable, Sendable {
-    /// The key's first task, as a summary.
+    /// A summary record of the first task with this ordering key, which blocks the others.
     public var head: TaskRecord
     /// The number of tasks that wait behind `head`.
     public var waiting: UInt64
@@ -23,13 +23,14 @@ public struct StalledKeys: Hashable, Sendable {
 
     public init() {}
 
-    public mutating func add(_ more: [StalledKey], total count: UInt64) {
+    public mutating func add(_ more: [StalledKey], totalCount count: UInt64) {
         total &+= count
         keys = Array((keys + more).sorted { ($1.age, $0.head.id) < ($0.age, $1.head.id) }.prefix(Limits.stalledKeys))
     }
 }
 
-/// A scan of all ordering keys. It takes several steps, because a node can have as many keys as tasks.
+/// The state of a scan for stalled ordering keys. The scan runs in batches, because a node can have as many keys as
+/// tasks.
 public struct StalledKeyScan: Sendable {
     public fileprivate(set) var found = StalledKeys()
     fileprivate var nextShard = 0
@@ -38,18 +39,22 @@ public struct StalledKeyScan: Sendable {
 }
 
 extension LedgerInspector {
-    /// Performs one step of the scan, and returns whether the scan is complete.
-    public func findStalledKeys(_ scan: inout StalledKeyScan, at now: Instant, timestamp: Timestamp) -> Bool {
+    /// Scans the next batch of ordering keys for stalls, and returns whether the scan is complete.
+    public func advanceStalledKeyScan(_ scan: inout StalledKeyScan, at now: Instant, timestamp: Timestamp) -> Bool {
         var examined = 0
         while scan.nextShard < Limits.keyShards, examined < Limits.searchedPerStep {
             for owned in ledgers {
-                examined += owned.primary.state.forEachContendedLane(inShard: scan.nextShard) { key, first, count in
+                examined += owned.primary.state.forEachKeyWithWaitingTasks(inShard: scan.nextShard) {
+                    key, first, count in
                     // Schedules, signals and deduplication keys use reserved ordering keys, and queue up by design.
                     guard !TaskSpec.isReserved(key: key), let head = first.first.flatMap({ task($0) }),
-                        let age = stallAge(of: head, first.dropFirst().compactMap { task($0) }, now, timestamp),
+                        let age = stallDuration(
+                            behindFirstTask: head, waitingTasks: first.dropFirst().compactMap { task($0) },
+                            at: now, timestamp: timestamp),
                         age >= Limits.stalledKeyAge
                     else { return }
-                    scan.found.add([StalledKey(head: head.summary, waiting: UInt64(count - 1), age: age)], total: 1)
+                    scan.found.add(
+                        [StalledKey(head: head.summary, waiting: UInt64(count - 1), age: age)], totalCount: 1)
                 }
             }
             scan.nextShard += 1
@@ -57,17 +62,21 @@ extension LedgerInspector {
         return scan.nextShard == Limits.keyShards
     }
 
-    /// Returns how long `head` has blocked a task that is due, or nil if the key is making progress.
+    /// Returns how long `head`, the first task of an ordering key, has blocked the tasks behind it. Returns nil if the
+    /// key is making progress.
     ///
-    /// A head that is ready or running and has never failed is not a stall: a busy key can have an old backlog, and
-    /// other alerts cover a paused queue or a missing worker.
-    private func stallAge(of head: TaskRecord, _ followers: [TaskRecord], _ now: Instant, _ timestamp: Timestamp)
+    /// A first task that is ready or running and has never failed does not count as a stall. A busy key can have an old
+    /// backlog, and other alerts cover a paused queue or a missing worker.
+    private func stallDuration(
+        behindFirstTask head: TaskRecord, waitingTasks followers: [TaskRecord], at now: Instant, timestamp: Timestamp
+    )
         -> Duration?
     {
         guard head.failures > 0 || head.status == .scheduled || head.status == .blocked,
             let waitingSince = followers.map({ $0.due ?? $0.enqueuedAt }).min()
         else { return nil }
-        // The ledger does not record when a task reached the front, but it must have been there for its first attempt.
+        // The ledger does not record when a task became the first of its key, so use the time of its first attempt,
+        // when it must have been first.
         let steps = head.history.steps
         let isTruncated = head.history.truncatedCount > 0 && steps.first?.run == head.run
         guard !isTruncated, let firstAttempt = steps.first(where: { $0.run == head.run && $0.token != nil }) else {
@@ -81,6 +90,6 @@ extension Limits {
     public static let stalledKeyAge = Duration.seconds(300)
     /// The maximum number of stalled keys that are reported individually.
     public static let stalledKeys = 10
-    /// The number of tasks at the front of each lane that the scan examines.
+    /// The number of tasks at the front of each ordering key that the scan for stalled keys examines.
     static let examinedTasksPerLane = 8
 }

@@ -7,7 +7,7 @@ extension TaskOwner {
     public var counters: Counters { meters.counters }
 
     /// Returns the queue's recent statistics, or nil if none were recorded.
-    public func statistics(of queue: String, at now: Instant) -> QueueStatistics? {
+    public func statistics(ofQueue queue: String, at now: Instant) -> QueueStatistics? {
         meters.queues[queue].map { QueueStatistics($0.snapshot(at: now)) }
     }
 
@@ -17,15 +17,15 @@ extension TaskOwner {
             ? nil : scheduler.ready.oldestEnqueueTime(inQueue: queue).map { max(.zero, now - $0) }
     }
 
-    /// Returns how long the oldest ready task of any queue has been waiting. Includes queues that are at a limit, but
-    /// not paused queues, whose tasks wait on purpose.
-    public func longestWait(at now: Instant) -> Duration {
-        scheduler.readyCountByQueue.keys.prefix(Limits.meteredQueues).filter { !scheduler.limits.isPaused($0) }
+    /// Returns how long the oldest ready task of any queue has been waiting, or zero if there is none. Includes queues
+    /// that are throttled by a limit. Excludes paused queues, whose tasks wait on purpose.
+    public func longestReadyTaskWait(at now: Instant) -> Duration {
+        scheduler.readyCountByQueue.keys.prefix(Limits.meteredQueues).filter { !scheduler.limits.isPaused(queue: $0) }
             .compactMap { oldestReadyTaskAge(inQueue: $0, at: now) }.max() ?? .zero
     }
 
-    /// Returns up to `count` queues, sorted by the wait of their oldest ready task and then by their running tasks,
-    /// highest first.
+    /// Returns up to `count` queues, starting with the queue whose oldest ready task has waited longest. Among queues
+    /// with equal waits, those with more running tasks come first.
     public func queuesWithLongestWaits(upTo count: Int, at now: Instant) -> [NodeLiveStats.Queue] {
         var running: [String: Int] = [:]
         var remaining = Limits.meteredQueues

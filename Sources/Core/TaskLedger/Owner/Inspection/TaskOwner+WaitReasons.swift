@@ -10,7 +10,7 @@ extension TaskOwner {
         case .blocked: return .others
         case .pending: break
         }
-        if scheduler.limits.isPaused(record.spec.queue) { return .paused }
+        if scheduler.limits.isPaused(queue: record.spec.queue) { return .paused }
         guard !isPaused, let index = ledgerIndex(of: record.id), ledgers[index].fencedUntil == nil,
             leases.revoked[record.id] == nil, !ledgers[index].recovery.awaitsScan(record)
         else { return .moving }
@@ -22,35 +22,38 @@ extension TaskOwner {
     public func waitingTaskCounts() -> [WaitingTasks] {
         var rows: [WaitingTasks] = []
         for (queue, counts) in inspector.statusCountsByQueue() where rows.count < Limits.waitingRows {
-            func addWaitingCount(_ reason: WaitReason, _ count: Int, of type: String? = nil) {
+            func addWaitingCount(reason: WaitReason, count: Int, taskType type: String? = nil) {
                 if count > 0 {
                     rows.append(WaitingTasks(queue: queue, type: type, reason: reason, count: UInt64(count)))
                 }
             }
             let retrying = ledgers.reduce(0) { $0 + ($1.primary.state.queues.retryingCounts[queue] ?? 0) }
-            addWaitingCount(.delayed, counts[Int(TaskStatus.scheduled.rawValue)] - retrying)
-            addWaitingCount(.retrying, retrying)
-            addWaitingCount(.others, counts[Int(TaskStatus.blocked.rawValue)])
+            addWaitingCount(reason: .delayed, count: counts[Int(TaskStatus.scheduled.rawValue)] - retrying)
+            addWaitingCount(reason: .retrying, count: retrying)
+            addWaitingCount(reason: .others, count: counts[Int(TaskStatus.blocked.rawValue)])
             var pending = counts[Int(TaskStatus.pending.rawValue)]
-            guard !scheduler.limits.isPaused(queue) else {
-                addWaitingCount(.paused, pending)
+            guard !scheduler.limits.isPaused(queue: queue) else {
+                addWaitingCount(reason: .paused, count: pending)
                 continue
             }
-            // The ready queue also holds tasks of fenced ledgers, which `readyCountByQueue` excludes.
+            // Cap the count, because the ready queue also holds tasks that must wait after a failover, which
+            // `readyCountByQueue` excludes.
             var remaining = isPaused ? 0 : min(pending, scheduler.readyCountByQueue[queue] ?? 0)
             for (type, count) in remaining > 0 ? scheduler.ready.taskCountsByType(inQueue: queue) : [] {
                 let part = min(count, remaining)
-                addWaitingCount(scheduler.waitReasonForReadyTasks(queue: queue, type: type), part, of: type)
+                addWaitingCount(
+                    reason: scheduler.waitReasonForReadyTasks(queue: queue, type: type), count: part, taskType: type)
                 remaining -= part
                 pending -= part
             }
-            addWaitingCount(.moving, pending)
+            addWaitingCount(reason: .moving, count: pending)
         }
         return Array(rows.prefix(Limits.waitingRows))
     }
 
-    /// Returns the first task of the ordering key if `record` is waiting behind it.
-    public func blockingLaneHead(of record: TaskRecord) -> TaskID? {
+    /// Returns the first unfinished task with the same ordering key, which `record` is waiting for. Returns nil if
+    /// `record` is not blocked by its ordering key.
+    public func orderingKeyBlocker(of record: TaskRecord) -> TaskID? {
         guard record.isBlockedByOrderingKey, let key = record.spec.orderingKey, let index = ledgerIndex(of: record.id)
         else {
             return nil
@@ -65,21 +68,21 @@ extension TaskOwner {
         case .scheduled: return record.isRetrying ? .retryBackoff : .notDue
         case .blocked:
             guard record.isBlockedByOrderingKey, let index = ledgerIndex(of: record.id) else { return .dependencies }
-            return .order(behind: ledgers[index].primary.state.laneTaskCount(aheadOf: record))
+            return .order(behind: ledgers[index].primary.state.countOfSameKeyTasks(aheadOf: record))
         case .pending: break
         }
         // Report a pause first, because it outlasts the other causes and only an operator can end it.
-        if scheduler.limits.isPaused(record.spec.queue) { return .queuePaused }
+        if scheduler.limits.isPaused(queue: record.spec.queue) { return .queuePaused }
         if let until = leases.revoked[record.id] { return .fence(until: until) }
         if let index = ledgerIndex(of: record.id), let until = ledgers[index].fencedUntil {
             return .fence(until: until)
         }
         if isPaused { return .ownerPaused }
-        if let cause = scheduler.gates.waitCause(of: record.spec.type) { return cause }
+        if let cause = scheduler.gates.waitCause(ofType: record.spec.type) { return cause }
         guard let index = ledgerIndex(of: record.id) else { return .next }
         if let shortage = scheduler.limits.creditShortage(ofQueue: record.spec.queue) { return .queueLimited(shortage) }
         let items = scheduler.ready.itemsAhead(
-            of: readyItem(for: record, in: ledgers[index].primary.id), limit: Limits.countedAhead + 1)
+            of: readyQueueItem(for: record, in: ledgers[index].primary.id), limit: Limits.countedAhead + 1)
         let alive = items.count { $0.id != record.id && readyTask(for: $0) != nil }
         let (ahead, isMore) = (min(alive, Limits.countedAhead), alive > Limits.countedAhead)
         if ahead > 0 { return .behind(ahead, isMore: isMore) }
@@ -88,6 +91,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// The maximum number of tasks ahead that `waitCause` counts.
+    /// The maximum number of tasks that `waitCause` counts as being ahead of a task in the ready queue.
     public static let countedAhead = 10_000
 }

@@ -1,15 +1,16 @@
 public import ApusPrimitives
 
-/// The state of a search for the newest matching tasks, which takes several steps if matches are rare.
+/// The state of a search for the newest matching tasks. The search runs in batches, so it takes several turns of the
+/// event loop if matches are rare.
 ///
 /// The search merges all ledgers of a node, from the newest task to the oldest. Wherever it stops, it has examined
 /// every newer task.
 public struct TaskSearch: Sendable {
-    /// The parts of a task that the filter reads. Every `Limits.searchBytesPerTask` bytes read count as one more task
-    /// against the budget.
+    /// The parts of a task that the search filter reads. Reading more uses up the search's budget faster: every
+    /// `Limits.searchBytesPerTask` bytes count as one more examined task.
     public enum Scope: Sendable {
         case names
-        /// The names, plus errors and metadata.
+        /// The filter reads the task's names, error message and metadata, but not its payload.
         case texts
         case payloads
 
@@ -25,12 +26,13 @@ public struct TaskSearch: Sendable {
     /// The number of tasks that may still be examined.
     private var budget: Int
     public var scope = Scope.names
-    /// The last task examined, or the starting point. The search continues with older tasks.
+    /// The ID of the last task examined. The search continues with older tasks. Nil means that the search starts at the
+    /// newest task.
     fileprivate private(set) var cursor: TaskID?
     /// The matching tasks, newest first.
     public private(set) var tasks: [TaskRecord] = []
-    /// The task at which the budget ran out, so that older tasks may match too. Nil if the search found `limit` tasks
-    /// or examined all tasks.
+    /// The last task examined before the search ran out of budget, in which case older tasks may also match. Nil if the
+    /// search found `limit` tasks or examined all tasks.
     public private(set) var stoppedAt: TaskID?
 
     /// Creates a search for at most `limit` tasks.
@@ -59,7 +61,7 @@ public struct TaskSearch: Sendable {
     }
 
     /// Adds the task to the results if `select` returns a record, and returns the cost that was charged to the budget.
-    fileprivate mutating func addIfSelected(_ record: TaskRecord, select: (TaskRecord) -> TaskRecord?) -> Int {
+    fileprivate mutating func examineReturningCost(_ record: TaskRecord, select: (TaskRecord) -> TaskRecord?) -> Int {
         let cost = 1 + scope.searchedByteCount(of: record) / Limits.searchBytesPerTask
         budget -= cost
         cursor = record.id
@@ -69,7 +71,7 @@ public struct TaskSearch: Sendable {
 }
 
 extension LedgerInspector {
-    /// Performs one step of the search, and returns whether the search is complete.
+    /// Searches the next batch of tasks, and returns whether the search is complete.
     ///
     /// - Parameter select: Returns the record to include in the results, or nil if the task does not match.
     public func advanceTaskSearch(_ search: inout TaskSearch, select: (TaskRecord) -> TaskRecord?) -> Bool {
@@ -89,7 +91,7 @@ extension LedgerInspector {
                 }
                 isComplete = search.shouldStop(before: record.id)
                 if isComplete || remaining <= 0 { return true }
-                remaining -= search.addIfSelected(record, select: select)
+                remaining -= search.examineReturningCost(record, select: select)
                 return false
             }
             if remaining <= 0, !isComplete { return false }
@@ -99,10 +101,11 @@ extension LedgerInspector {
 }
 
 extension Limits {
-    /// The maximum number of tasks that one search step examines. The limit is low, because clients may search
-    /// continuously.
+    /// The maximum number of tasks that a search examines in one turn of the event loop. The limit is low, because
+    /// clients may search continuously.
     static let searchedPerStep = 500
-    /// The bytes that count as one task against a search budget, so that one page reads at most 16 MB on each owner.
+    /// The number of searched bytes that count as one examined task against a search's budget. With this value, a
+    /// search for one page of results reads at most 16 MB on each owner.
     static let searchBytesPerTask = 320
 }
 

@@ -22,9 +22,9 @@ public struct TextSearch: Sendable {
         mayBeID = needle.count >= Self.minimumIDPrefixLength && text.allSatisfy { $0.isHexDigit || $0 == "-" }
     }
 
-    /// Returns whether the text occurs in the task's type, queue, ID, workflow ID, keys, metadata, submitter or error,
-    /// or optionally its payload.
-    public func matches(_ record: TaskRecord, andPayload: Bool = false) -> Bool {
+    /// Returns whether the search text occurs in the task's type, queue, ID, workflow ID, keys, metadata, submitter or
+    /// error. Also searches the payload if `includingPayload` is true.
+    public func matches(_ record: TaskRecord, includingPayload: Bool = false) -> Bool {
         let spec = record.spec
         if matches(spec.type) || matches(spec.queue) || matches(record.id) { return true }
         for label in spec.metadata where matches(label) { return true }
@@ -35,7 +35,7 @@ public struct TextSearch: Sendable {
             return true
         }
         if let failure = record.failure, matches(failure.type) || matches(failure.message) { return true }
-        return andPayload && spec.payload.withUnsafeBufferPointer(matches)
+        return includingPayload && spec.payload.withUnsafeBufferPointer(matches)
     }
 
     public func matches(_ text: String?) -> Bool {
@@ -43,14 +43,15 @@ public struct TextSearch: Sendable {
         return text.withUTF8(matches)
     }
 
-    /// Matches a label's key or value, or its `customer=7` form if the text contains an equals sign.
+    /// Returns whether the search text occurs in a metadata label's key or value. Text with an equals sign is matched
+    /// against the form `key=value`.
     private func matches(_ label: TaskSpec.Label) -> Bool {
         needle.contains(UInt8(ascii: "="))
             ? matches(label.key + "=" + label.value) : matches(label.value) || matches(label.key)
     }
 
-    /// Matches an ID. Short text must match the ID's start, because a short number occurs in hundreds of a million IDs
-    /// and would hide the intended match, such as an order number.
+    /// Returns whether the search text occurs in a task ID. Short text matches only at the start of the ID. Otherwise,
+    /// a search for a short number, such as an order number, would match hundreds of unrelated IDs in a million.
     private func matches(_ id: TaskID) -> Bool {
         guard mayBeID else { return false }
         if needle.count >= Self.minimumIDSubstringLength { return matches(id.description) }
@@ -61,14 +62,15 @@ public struct TextSearch: Sendable {
     }
 
     private func matches(_ bytes: UnsafeBufferPointer<UInt8>) -> Bool {
-        guard !isASCII else { return contains(bytes) }
+        guard !isASCII else { return containsSearchText(bytes) }
         guard bytes.contains(where: { $0 >= 0x80 }) else { return false }
         var lowered = String(decoding: bytes, as: UTF8.self).lowercased()
-        return lowered.withUTF8(contains)
+        return lowered.withUTF8(containsSearchText)
     }
 
-    /// Searches in linear time (Knuth-Morris-Pratt), because a payload may be a megabyte of one repeated letter.
-    private func contains(_ bytes: UnsafeBufferPointer<UInt8>) -> Bool {
+    /// Returns whether `bytes` contains the search text, ignoring ASCII case. Uses the linear-time Knuth-Morris-Pratt
+    /// algorithm, because a naive search would be slow on a large, repetitive payload.
+    private func containsSearchText(_ bytes: UnsafeBufferPointer<UInt8>) -> Bool {
         guard bytes.count >= needle.count else { return false }
         guard !needle.isEmpty else { return true }
         var length = 0
@@ -90,7 +92,7 @@ extension Limits {
     public static let searchedTextBytes = 256
     /// The maximum number of task IDs in one list request.
     public static let listedIDs = 100
-    /// The maximum number of queue and type pairs without an executor that a list request by `WaitReason` sends to
-    /// owners.
+    /// The maximum number of queue and task type combinations without an executor that a node sends to the owners when
+    /// it lists tasks by `WaitReason`.
     public static let unservedKinds = 10_000
 }

@@ -16,11 +16,13 @@ public enum WaitCause: Hashable, Sendable {
     case dependencies
     /// The task is behind this many tasks with the same ordering key.
     case order(behind: Int)
-    /// The task is in a fencing delay, because a former owner or executor may still start it until this time.
+    /// The task must not start before `until`, because a former owner or executor may still start it up to that time.
+    /// Nil if the time is unknown.
     case fence(until: Instant?)
     /// The task's queue is paused.
     case queuePaused
-    /// The task's queue has a rate or concurrency limit, and the owner has no credit.
+    /// The task's queue has a rate or concurrency limit, and the task's owner has used up its share (credit) of that
+    /// limit.
     case queueLimited(CreditShortage)
     /// The circuit breaker of the task's type is open or half-open.
     case breakerOpen(BreakerState)
@@ -30,7 +32,8 @@ public enum WaitCause: Hashable, Sendable {
     case ownerPaused
     /// The task is suspected of crashing nodes, and waits for a node on which nothing else runs.
     case awaitingIsolation
-    /// This many ready tasks of the same owner come first. If `isMore` is true, the count is a lower bound.
+    /// This many ready tasks of the same owner will start before this task. If `isMore` is true, the count is a lower
+    /// bound.
     case behind(Int, isMore: Bool)
     /// The task starts as soon as a slot is free.
     case next

@@ -1,34 +1,37 @@
 import ApusPrimitives
 
-/// Decides which tasks of a stale or orphaned replica the ledger may adopt. `TaskOwner+Adoption.swift` describes the
-/// rules and records the entries.
+/// Decides which tasks this ledger may take over from an outdated replica, or from a replica of a lost ledger (an
+/// orphan). `TaskOwner+Adoption.swift` describes the rules and writes the entries.
 extension OwnedLedger {
     func isWorkflowEvent(_ event: LedgerEvent) -> Bool {
         if case .acceptedTogether(let steps) = event, steps.first?.spec.group != nil { return true }
         return event.task.flatMap { primary.state[$0] }?.spec.workflow != nil
     }
 
-    /// Returns whether an offered task is safe to adopt, because this ledger has not evicted it and no other ledger has
-    /// it.
+    /// Returns whether this ledger can safely take over a task from another replica: the ledger has not evicted the
+    /// task, and no other ledger has it.
     ///
-    /// - Parameter isReplaced: Whether the task's key belongs to another task, so that the task will not run.
+    /// - Parameter isKeyTakenByOtherTask: Whether the task's idempotency key now belongs to another task, so that the
+    ///   task will not run.
     func mayAdopt(
-        _ acceptance: Acceptance, _ sourceLedger: LedgerID?, isReplaced: Bool, at now: Instant
+        _ acceptance: Acceptance, orphanedFrom sourceLedger: LedgerID?, isKeyTakenByOtherTask: Bool, at now: Instant
     ) -> Bool {
-        // A schedule's task was confirmed to no client, so it can be dropped.
-        if isReplaced, acceptance.spec.firing != nil { return false }
+        // A task that a schedule created can be dropped, because no client received a confirmation for it.
+        if isKeyTakenByOtherTask, acceptance.spec.firing != nil { return false }
         let state = primary.state
         let isFromOrphan = sourceLedger != nil
-        // The eviction horizon covers only this ledger's own tasks, so it does not apply to a task of another ledger.
+        // The highest evicted ID covers only tasks that this ledger accepted, so it reveals nothing about a task from
+        // another ledger.
         let isForeign = isFromOrphan && acceptance.id.ledgerTag != TaskID.tag(of: primary.id)
-        // Skip a task that was already adopted, unless the offer comes from the adopting ledger, which was then lost
-        // too.
+        // Skip a task that was already adopted once. The exception is a task that comes from the ledger that adopted
+        // it, because that ledger has since been lost as well.
         if isForeign, let marker = state.keys[acceptance.adoptionMarker], marker.expiresAt > now,
             marker.adoptingLedger != sourceLedger
         {
             return false
         }
-        // A task adopted from one replica has a marker, so it does not run again when a second replica offers it.
+        // A task that a forced failover missed is adopted only once. The first adoption leaves a marker, which stops a
+        // second replica from adding the task again.
         let isMissed =
             isFromOrphan && state.mayHaveLostTask(acceptance.id, in: primary.id, at: now)
             && state.keys[acceptance.adoptionMarker].map { $0.expiresAt <= now } ?? true
@@ -36,31 +39,37 @@ extension OwnedLedger {
             isForeign || isMissed
                 ? !state.evictions.contains(acceptance.id) : !state.evictions.mayContain(acceptance.id)
         else { return false }
-        // A task's own ledger must adopt it, regardless of where its key's home is now.
-        return isFromOrphan && !isForeign || isReplaced || isKeyFreeForAdoption(acceptance, isFromOrphan, at: now)
+        // The ledger that originally accepted a task must adopt it, even if the task's key now belongs to another
+        // ledger's shard.
+        return isFromOrphan && !isForeign || isKeyTakenByOtherTask
+            || isKeyFreeForAdoption(of: acceptance, isFromOrphanedReplica: isFromOrphan, at: now)
     }
 
-    /// Returns whether the key of a task that only an earlier primary accepted allows adopting the task.
+    /// Returns whether a task that only an earlier primary accepted can be adopted without conflicting with another use
+    /// of its key.
     ///
-    /// The key must not be bound to another task, and no other ledger may have bound it since. Unless the task was
-    /// committed, its binding must not have expired in the meantime.
-    private func isKeyFreeForAdoption(_ acceptance: Acceptance, _ isFromOrphan: Bool, at now: Instant) -> Bool {
+    /// The key must not be bound to another task, and no other ledger may have bound it since. If the task was never
+    /// committed, its key must also not have expired in the meantime.
+    private func isKeyFreeForAdoption(
+        of acceptance: Acceptance, isFromOrphanedReplica isFromOrphan: Bool, at now: Instant
+    ) -> Bool {
         guard let shard = acceptance.spec.homeShard else { return true }
         guard isFromOrphan || acceptance.spec.unique == nil else { return false }
         guard shards.acceptsKeys(of: shard) else {
             return false
         }
         let bound = acceptance.spec.keyName.flatMap { primary.state.keys[$0] }
-        // For a task from a lost ledger, an earlier task may have had the key. See `conflictingBinding`.
+        // For a task from a lost ledger, a binding to another task may be an earlier, legitimate use of the key.
+        // `conflictingKeyBinding` detects real conflicts.
         if let bound, !isFromOrphan || bound.task == acceptance.id { return bound.task == acceptance.id }
         if !isFromOrphan, let ownBinding = acceptance.binding, ownBinding.expiresAt <= now { return false }
         guard let firing = acceptance.spec.firing else { return true }
-        let last = lastFiring(of: firing.schedule, version: firing.version)
+        let last = lastFiring(ofSchedule: firing.schedule, version: firing.version)
         return last.map { $0 < firing.time } ?? true
     }
 
-    /// Returns whether this ledger is the one that adopts a task of a lost ledger. No other ledger may, because each
-    /// knows only its own adoption markers.
+    /// Returns whether this ledger is the designated one to adopt the event's task from a lost ledger. Only one ledger
+    /// may adopt each task, because a ledger knows only about its own adoptions.
     func isResponsibleForAdopting(_ event: LedgerEvent) -> Bool {
         if event.task?.ledgerTag == TaskID.tag(of: primary.id) { return true }
         let first: Acceptance? =
@@ -74,10 +83,11 @@ extension OwnedLedger {
     }
 
     /// Remembers that the ledger has adopted a task, so that the task does not run again if another replica offers it.
-    mutating func recordAdoptionMarker(_ acceptance: Acceptance, at now: Instant) {
+    mutating func recordAdoptionMarker(for acceptance: Acceptance, at now: Instant) {
         let name = acceptance.adoptionMarker
         let adoptingLedger = UInt64(primary.id.rawValue)
-        // The binding that expires later wins, so outlast the previous marker regardless of the clock that created it.
+        // Make the new marker expire after any previous one, whichever clock set that expiry, because the binding that
+        // expires later wins.
         let earlier = primary.state.keys[name].map { $0.expiresAt + .milliseconds(1) }
         let binding = KeyBinding(
             name: name, body: BodyDigest(high: adoptingLedger, low: 0), task: acceptance.id,
@@ -93,7 +103,8 @@ extension Acceptance {
 }
 
 extension KeyBinding {
-    /// The ledger that adopted the task. Meaningful only for an adoption marker.
+    /// The ledger that adopted the task from a lost ledger. Meaningful only if this binding was created by
+    /// `recordAdoptionMarker`.
     fileprivate var adoptingLedger: LedgerID { LedgerID(UInt32(truncatingIfNeeded: body.high)) }
 }
 

@@ -11,7 +11,7 @@ extension OwnedLedger {
         let ledger = primary.id
         let newest = [primary.state.tasks.newest, primary.state.evictions.highestID].compactMap(\.self).max()
         let marker = KeyBinding(
-            name: OrphanedCopy.missedRangeMarkerKey(of: ledger),
+            name: OrphanedCopy.possiblyLostTasksMarkerKey(of: ledger),
             body: BodyDigest(high: UInt64(clamping: timestamp.milliseconds), low: 0),
             task: newest ?? TaskID(high: 0, low: 0), expiresAt: now + Limits.adoptionMarkerRetention)
         bindKeys([marker])
@@ -19,9 +19,10 @@ extension OwnedLedger {
 }
 
 extension LedgerState {
-    /// Returns whether a task may have been accepted by a primary whose replica was absent at the last forced failover.
+    /// Returns whether the task may have been lost in the ledger's last forced failover, because it was created after
+    /// this replica's newest task and before the failover.
     func mayHaveLostTask(_ id: TaskID, in ledger: LedgerID, at now: Instant) -> Bool {
-        guard let marker = keys[OrphanedCopy.missedRangeMarkerKey(of: ledger)], marker.expiresAt > now else {
+        guard let marker = keys[OrphanedCopy.possiblyLostTasksMarkerKey(of: ledger)], marker.expiresAt > now else {
             return false
         }
         return id > marker.task && UInt64(clamping: id.createdAt.milliseconds) <= marker.body.high
@@ -29,6 +30,7 @@ extension LedgerState {
 }
 
 extension Limits {
-    /// The increase in a ledger's term that indicates a forced failover.
+    /// The minimum jump in a ledger's term that identifies a forced failover. An ordinary failover raises the term by
+    /// much less.
     public static let forcedFailoverTermGap: UInt64 = 10_000
 }

@@ -5,8 +5,8 @@ extension OwnedLedger {
     /// Appends an entry that binds keys. The entry changes no task, so no derived state needs an update.
     mutating func bindKeys(_ bindings: [KeyBinding]) { primary.append(.keysBound(bindings)) }
 
-    /// Binds a key, replacing any earlier binding. Extends the expiry if necessary, because the binding that expires
-    /// later wins.
+    /// Binds a key to a task, replacing any earlier binding. If the earlier binding expires at or after `until`, the
+    /// new expiry is set just after it, because the binding that expires later wins.
     mutating func rebindKey(
         _ name: KeyName, to task: TaskID, body: BodyDigest = BodyDigest(high: 0, low: 0), until: Instant
     ) {
@@ -14,9 +14,10 @@ extension OwnedLedger {
         bindKeys([KeyBinding(name: name, body: body, task: task, expiresAt: max(until, earlier))])
     }
 
-    /// Returns the decision that follows from a bound key or a known task ID, or nil if the task is new.
+    /// Returns `repeated` or `conflict` if the submission's idempotency key or task ID is already known. Returns nil if
+    /// the task is new.
     @inline(__always)
-    func duplicateSubmissionDecision(_ spec: TaskSpec, _ id: TaskID, at now: Instant) -> KeyedDecision? {
+    func duplicateSubmissionDecision(for spec: TaskSpec, id: TaskID, at now: Instant) -> KeyedDecision? {
         // Read in place, because copying the state would retain each of its parts.
         if let name = spec.keyName, let bound = primary.state.keys[name], bound.expiresAt > now {
             return bound.body == spec.idempotency?.body ? .repeated(bound.task) : .conflict(bound.task)
@@ -26,77 +27,86 @@ extension OwnedLedger {
 
     // MARK: Unique keys
 
-    /// Records the state that later submissions and retries need about a finished task with a unique key, even after
-    /// the task is evicted. A new owner repeats this for every finished task.
-    mutating func updateUniqueKey(afterOutcomeOf record: TaskRecord, limits: Retention) {
+    /// Updates the bindings of a finished task's deduplication key, so that later submissions and retries are handled
+    /// correctly even after the task is evicted. After a failover, the new owner calls this again for every finished
+    /// task.
+    mutating func updateUniqueKeyBindings(afterOutcomeOf record: TaskRecord, limits: Retention) {
         guard let unique = record.spec.unique, let lane = record.spec.orderingKey else { return }
         if case .period = unique.until, record.willNeverRun,
-            let held = primary.state.keys[Uniqueness.uniqueHolderKey(ofLane: lane)], held.task == record.id,
+            let held = primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane)],
+            held.task == record.id,
             held.body != .releasedPeriod
         {
             rebindKey(held.name, to: record.id, body: .releasedPeriod, until: held.expiresAt)
         }
         let others = primary.state.unsuccessfulReplacements[lane, default: 0] - (record.status == .completed ? 0 : 1)
-        // A task that never started has replaced nothing.
+        // Record only a task that has started as the key's newest task, because a task that never ran has not replaced
+        // an older task's work.
         guard unique.onRepeat == .replace, others > 0, record.attempts > 0,
-            primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map({ $0.task < record.id }) ?? true
+            primary.state.keys[Uniqueness.newestTaskKey(forOrderingKey: lane)].map({ $0.task < record.id }) ?? true
         else { return }
         let lifetime = Duration.milliseconds(limits.deadLetterMilliseconds)
-        rebindKey(Uniqueness.newestTaskKey(in: lane), to: record.id, until: record.enqueuedAt + lifetime)
+        rebindKey(Uniqueness.newestTaskKey(forOrderingKey: lane), to: record.id, until: record.enqueuedAt + lifetime)
     }
 
-    /// Returns whether a new run of this finished task would override a newer payload of a `replace` key, or hide a
-    /// signal's value.
-    func isSuperseded(_ record: TaskRecord, at now: Instant) -> Bool {
+    /// Returns whether retrying this finished task would override newer data: the payload of a later task with the same
+    /// `replace` key, or the value of a later signal with the same name.
+    func wouldRetryOverrideNewerTask(_ record: TaskRecord, at now: Instant) -> Bool {
         guard let lane = record.spec.orderingKey else { return false }
-        if record.spec.isSignal { return hasSignal(record.spec, at: now) }
+        if record.spec.isSignal { return hasTaskForSignal(record.spec, at: now) }
         guard record.spec.unique?.onRepeat == .replace else { return false }
-        let ended = primary.state.keys[Uniqueness.newestTaskKey(in: lane)].map { [$0.task] } ?? []
+        let ended = primary.state.keys[Uniqueness.newestTaskKey(forOrderingKey: lane)].map { [$0.task] } ?? []
         return (primary.state.taskIDs(withOrderingKey: lane) + ended).contains { $0 > record.id }
     }
 
     // MARK: Signals
 
-    /// Returns whether a task already represents this signal. A full node must still accept the signal's value, because
-    /// all its tasks may be waiting for it.
-    func hasSignal(_ spec: TaskSpec, at now: Instant) -> Bool {
+    /// Returns whether a task already exists for this signal. If so, the node accepts the signal's value even when it
+    /// has no capacity, because all of its tasks may be waiting for that value.
+    func hasTaskForSignal(_ spec: TaskSpec, at now: Instant) -> Bool {
         guard spec.isSignal, let lane = spec.orderingKey else { return false }
         if primary.state.lastTask(withOrderingKey: lane) != nil { return true }
-        guard let held = primary.state.keys[Uniqueness.uniqueHolderKey(ofLane: lane)] else { return false }
+        guard let held = primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane)] else {
+            return false
+        }
         return held.expiresAt > now && mayHaveSignalValue(of: held.task)
     }
 
-    /// Returns whether a signal's value may still be available. Apus 1.2 evicted signals from their ledger; without a
-    /// registry, such a value is lost and its name is free.
+    /// Returns whether a signal's value may still be available, in a ledger or in the Redis registry. Apus 1.2 evicted
+    /// signals from their ledger. Without a registry, an evicted value is lost, and the signal's name can be reused.
     func mayHaveSignalValue(of signal: TaskID) -> Bool {
         hasRegistry || signal.ledgerTag != TaskID.tag(of: primary.id) || primary.state.contains(signal)
     }
 
-    /// Binds a signal's key for the lifetime of its value. Call this before recording the value: a key without a value
-    /// is harmless, but a value without its key is lost.
-    mutating func bindSignalKey(_ record: TaskRecord, at now: Instant) {
+    /// Binds a signal's name to its task for as long as the signal's value is kept. Call this before recording the
+    /// value: a name without a value is harmless, but a value without a name cannot be found.
+    mutating func bindSignalKey(of record: TaskRecord, at now: Instant) {
         guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
         let lifetime = Duration.milliseconds(Int64(clamping: record.spec.resultTTL))
-        rebindKey(Uniqueness.uniqueHolderKey(ofLane: lane), to: record.id, until: now + lifetime)
+        rebindKey(Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane), to: record.id, until: now + lifetime)
     }
 
     // MARK: Schedule firings
 
-    /// Returns the time up to which the firings of a schedule version are decided, or nil if none is known.
-    func lastFiring(of schedule: String, version: UInt64) -> Timestamp? {
+    /// Returns the time of the last firing of this schedule version that was fired or skipped, or nil if none is known.
+    func lastFiring(ofSchedule schedule: String, version: UInt64) -> Timestamp? {
         primary.state.keys[
-            TaskSpec.firingMarkerName(of: version, in: TaskSpec.scheduleOrderingKey(for: schedule))]?.lastFiringTime
+            TaskSpec.lastFiringTimeKey(
+                scheduleVersion: version, orderingKey: TaskSpec.scheduleOrderingKey(forSchedule: schedule))]?
+            .lastFiringTime
     }
 
-    /// Returns the unexpired binding of a firing key, which records an earlier decision.
+    /// Returns the binding of a key, or nil if the key is unbound or has expired. For a schedule firing's key, a
+    /// binding means that the firing was already handled.
     func activeBinding(named name: KeyName, at now: Instant) -> KeyBinding? {
         primary.state.keys[name].flatMap { $0.expiresAt > now ? $0 : nil }
     }
 }
 
 extension Uniqueness {
-    /// Returns the key under which a `replace` lane names the newest task that has run.
-    fileprivate static func newestTaskKey(in lane: String) -> KeyName {
+    /// Returns the reserved key that records the newest task that has run for a deduplication key with the `replace`
+    /// policy.
+    fileprivate static func newestTaskKey(forOrderingKey lane: String) -> KeyName {
         KeyName(key: TaskSpec.reservedKeyPrefix + "newest/", orderingKey: lane)
     }
 }

@@ -2,43 +2,47 @@ import ApusPrimitives
 
 /// Decides which finished tasks of the ledger have to stay. `TaskOwner+Retention.swift` evicts the others.
 extension OwnedLedger {
-    /// Records that the registry has stored a task's outcome, and returns whether that may allow an eviction.
+    /// Records that the Redis registry has stored a task's outcome. Returns whether the retention state changed, so
+    /// that the caller should check for tasks to evict.
     mutating func markOutcomeStored(_ record: TaskRecord) -> Bool {
         if record.spec.isWorkflow {
-            workflows.markOutcomeStored(record.id)
+            workflows.markOutcomeStored(ofWorkflow: record.id)
             if record.stepCount == 0 {
-                retention.releaseSteps(of: record.id, in: primary.state)
-            } else if retention.retainForRetry(record) {
+                retention.releaseSteps(ofWorkflow: record.id, in: primary.state)
+            } else if retention.tryRetainForRetry(workflow: record) {
                 return true
             }
         }
-        guard retention.markWritten(record) else { return false }
-        if let root = record.spec.workflow?.workflow, isRetainedByWorkflow(record) || isRetainedForRetry(root) {
-            retention.retainStep(record.id, of: root)
+        guard retention.removeFromUnwrittenIfListed(record) else { return false }
+        if let root = record.spec.workflow?.workflow, isRetainedByWorkflow(record) || isRetainedForRetry(workflow: root)
+        {
+            retention.retainStep(record.id, ofWorkflow: root)
         } else {
             retention.markEvictable(record)
         }
         return true
     }
 
-    /// Marks all stored outcomes as unwritten, and queues them to be written again.
-    mutating func rewriteOutcomes() {
-        for id in retention.markAllUnwritten(in: primary.state) { primary.whenCommitted(.ended(id)) }
+    /// Queues all retained outcomes to be written to the Redis registry again.
+    mutating func queueOutcomesForRegistryRewrite() {
+        for id in retention.markAllNotInRegistry(in: primary.state) { primary.whenCommitted(.ended(id)) }
     }
 
-    /// Makes a batch of released steps evictable, and releases the oldest failed workflows that exceed the limits.
+    /// Stops keeping the oldest failed workflows for a retry while the retention limits are exceeded. Also marks a
+    /// batch of steps that no workflow needs as evictable.
     ///
-    /// - Parameter budget: The number of workflows that may still be released in this step.
-    mutating func releaseExcessWorkflows(limits: Retention, budget: inout Int) {
-        if retention.hasReleasedSteps { retention.processReleasedSteps(in: primary.state) }
-        // When over the byte limit, failed workflows keep no more tasks than there are other evictable outcomes.
-        while budget > 0, let oldest = retention.oldestRetryableWorkflow,
+    /// - Parameter workflowBudget: The number of workflows that may still be given up in this turn of the event loop.
+    mutating func stopRetainingExcessFailedWorkflows(limits: Retention, workflowBudget: inout Int) {
+        if retention.hasReleasedSteps { retention.markReleasedStepsEvictable(in: primary.state) }
+        // Over the byte limit, give up failed workflows until they hold no more tasks than there are other evictable
+        // outcomes.
+        while workflowBudget > 0, let oldest = retention.oldestRetryableWorkflow,
             retention.retryableTaskCount > limits.retryableWorkflowTasks
                 || primary.state.usage.outcomeCost > limits.outcomeBytes
                     && retention.retryableTaskCount > retention.evictableCount && !retention.hasReleasedSteps
         {
-            budget -= 1
-            retention.stopRetainingForRetry(oldest, in: primary.state)
+            workflowBudget -= 1
+            retention.stopRetainingForRetry(workflow: oldest, in: primary.state)
         }
     }
 
@@ -49,21 +53,23 @@ extension OwnedLedger {
         isRetainedByWorkflow(record) || record.hasPendingCallback
     }
 
-    /// Returns whether the record must not be evicted, because its workflow is unfinished or not yet stored in the
-    /// registry.
+    /// Returns whether a workflow's task must not be evicted, because the workflow is unfinished or its outcome is not
+    /// yet stored in the Redis registry.
     @inline(__always)
     func isRetainedByWorkflow(_ record: TaskRecord) -> Bool {
         guard let part = record.spec.workflow, part.workflow != record.id,
             let status = primary.state.status(of: part.workflow)
         else { return false }
-        return !status.isFinal || hasRegistry && !workflows.isOutcomeStored(part.workflow)
+        return !status.isFinal || hasRegistry && !workflows.isOutcomeStored(ofWorkflow: part.workflow)
     }
 
-    /// Returns whether the workflow has failed and its steps are exempt from eviction.
-    func isRetainedForRetry(_ root: TaskID) -> Bool { retention.isRetainedForRetry(root, in: primary.state.tasks) }
+    /// Returns whether the workflow has failed and its steps are kept so that it can be retried.
+    func isRetainedForRetry(workflow root: TaskID) -> Bool {
+        retention.isRetainedForRetry(workflow: root, in: primary.state.tasks)
+    }
 
-    /// Returns whether a ledger has too many dead letters or bytes. Dead letters retained for workflows are excluded,
-    /// because one large step group would otherwise displace all others.
+    /// Returns whether the ledger's dead letters exceed the limit on their number or size. Dead letters that a workflow
+    /// still needs are not counted, because one large step group would otherwise displace all other dead letters.
     func exceedsDeadLetterLimits(_ limits: Retention) -> Bool {
         let count = primary.state.usage.deadLetterCount
         let retainedCount = retention.retainedDeadLetterCount

@@ -13,20 +13,21 @@ extension OwnedLedger {
             .filter { !$0.spec.isEnqueuedByWorkflow || $0.spec.round == root.run - 1 }
     }
 
-    func stepCount(of root: TaskRecord) -> UInt32 {
+    func stepCount(ofWorkflow root: TaskRecord) -> UInt32 {
         let grouped = workflows[root.id]?.groups.reduce(0) { $0 + $1.members.count } ?? 0
         return UInt32(clamping: grouped + ungroupedTasks(ofWorkflow: root).count { $0.spec.workflow?.isStep == true })
     }
 
     /// Returns one unsuccessful step from each group that has any.
-    func groupFailures(of root: TaskID) -> [TaskRecord] {
+    func oneUnsuccessfulStepPerGroup(ofWorkflow root: TaskID) -> [TaskRecord] {
         (workflows[root]?.groups ?? []).compactMap(\.failure).compactMap {
             primary.state[$0]
         }
     }
 
-    /// Returns the root, its tasks and a sample of each group. Returns nil until the recovery scan is complete.
-    func workflowRecords(_ root: TaskID) -> [TaskRecord]? {
+    /// Returns the workflow's own record, followed by its ungrouped tasks and a sample of each step group. Returns nil
+    /// if the workflow is unknown, or while the ledger is being scanned after a failover.
+    func workflowRecords(ofWorkflow root: TaskID) -> [TaskRecord]? {
         guard var record = primary.state[root], record.spec.isWorkflow,
             !recovery.isScanning
         else {
@@ -39,8 +40,9 @@ extension OwnedLedger {
         return [record] + (members + samples).sorted { $0.id < $1.id }
     }
 
-    /// Returns the lists of steps whose outcomes a join step or a callback receives.
-    func parentLists(of task: TaskRecord, in root: TaskRecord) -> [SortedChunks<TaskID>] {
+    /// Returns the IDs of the steps whose outcomes `task` receives, as several sorted lists. A step that waits for a
+    /// group receives that group. A workflow callback receives the steps on which no other step depends.
+    func parentStepIDLists(of task: TaskRecord, inWorkflow root: TaskRecord) -> [SortedChunks<TaskID>] {
         let groups = workflows[root.id]?.groups ?? []
         if let name = task.spec.join?.group { return groups.filter { $0.name == name }.map(\.members) }
         let steps = ungroupedTasks(ofWorkflow: root).filter { $0.spec.workflow?.isStep == true && !$0.spec.isGate }
@@ -50,10 +52,10 @@ extension OwnedLedger {
         return [leaves] + groups.filter { !joined.contains($0.name) }.map(\.members)
     }
 
-    /// Returns the end time to record for a task, adjusted so that end times follow the order of its workflow's
-    /// entries.
+    /// Returns the end time to record for a task. For a workflow's task, `timestamp` is raised if necessary, so that
+    /// the end times follow the order in which the workflow's tasks finished.
     @inline(__always)
-    func endTime(of record: TaskRecord, _ timestamp: Timestamp) -> Timestamp {
+    func orderedEndTime(of record: TaskRecord, timestamp: Timestamp) -> Timestamp {
         guard let part = record.spec.workflow else { return timestamp }
         let latest = workflows[part.workflow]?.latestEndMilliseconds ?? .min
         let isCompensation = if case .compensation = part.role { true } else { false }
@@ -62,31 +64,34 @@ extension OwnedLedger {
         return Timestamp(milliseconds: max(timestamp.milliseconds, latest &+ (isOrdered ? 1 : 0)))
     }
 
-    /// Returns the workflow that a manual retry of this step retries, or nil if the step can only be retried alone.
+    /// Returns the workflow to retry when a client retries this step, or nil if the step can only be retried on its
+    /// own.
     func workflowToRetry(for step: TaskRecord) -> TaskRecord? {
         guard step.status.isFinal, step.status != .completed, let part = step.spec.workflow, part.isStep,
             !step.spec.isSubscriptionTask, let root = primary.state[part.workflow]
         else { return nil }
-        // Once a nested workflow has failed, the outer one may have run its compensations.
+        // A failed nested workflow is not retried through its step if the outer workflow has compensations, because
+        // they may already have run.
         if root.status == .failed { return step.spec.saga == .outerWorkflow ? nil : root }
         return !root.status.isFinal && root.spec.plan?.pausesOnFailure == true ? root : nil
     }
 
     /// Returns whether a compensation may have undone the work that this step builds on.
-    func mayBeCompensated(_ step: TaskRecord, _ root: TaskRecord?) -> Bool {
+    func mayBeCompensated(_ step: TaskRecord, inWorkflow root: TaskRecord?) -> Bool {
         guard let root, step.spec.saga != .outerWorkflow else { return step.spec.saga != nil }
         guard root.status != .completed else { return false }
         return step.spec.saga != nil
             || ungroupedTasks(ofWorkflow: root).contains { $0.spec.workflow?.compensation != nil }
     }
 
-    /// Removes a workflow's root or one of its tasks from the indexes. Call this before the record is evicted.
-    mutating func removeFromWorkflowIndex(_ id: TaskID, root: TaskID) {
-        if root == id {
+    /// Removes a workflow, or one of its tasks, from the in-memory workflow and retention indexes. Call this before the
+    /// record is evicted.
+    mutating func removeFromWorkflowIndex(_ id: TaskID, workflowID: TaskID) {
+        if workflowID == id {
             workflows.removeWorkflow(id)
             retention.removeWorkflow(id, in: primary.state)
         } else if let record = primary.state[id] {
-            workflows.remove(record, of: root)
+            workflows.removeTask(record, fromWorkflow: workflowID)
         }
     }
 }

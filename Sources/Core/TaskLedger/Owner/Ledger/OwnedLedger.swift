@@ -17,22 +17,25 @@ struct OwnedLedger: Sendable {
     private(set) var shards: LedgerShards
     /// Whether outcomes are written to a registry.
     let hasRegistry: Bool
-    /// Whether the ledger was created for this node and receives its new tasks. Other ledgers only drain.
+    /// Whether the ledger was created for this node and receives its new tasks. If false, this node took the ledger
+    /// over and only finishes its existing work.
     private(set) var isHome: Bool
-    /// Whether the ledger keeps its outcomes although it was created for another node.
+    /// Whether the ledger keeps finished tasks even though it was taken over from another node.
     private(set) var retainsOutcomes: Bool
-    /// The end of the fencing delay, during which none of the ledger's tasks start (rule R3). Nil if the ledger is not
-    /// fenced.
+    /// The time until which none of the ledger's tasks may start, because the previous primary may still start them
+    /// (rule R3). Nil if the tasks may start now.
     private(set) var fencedUntil: Instant?
-    /// Actions that wait for the end of the fencing delay.
+    /// Actions that clients could observe, held back until `fencedUntil` has passed.
     private(set) var withheldActions: [CommitAction] = []
     /// The timers of the ledger's tasks. See `TaskOwner+Timers.swift`.
     private(set) var timers = SortedChunks<TaskTimer>()  // Bound: one entry per unfinished task.
-    /// The number of the ledger's tasks in the ready queue, even while the ledger is fenced.
+    /// The number of the ledger's tasks in the ready queue, by queue name. Includes tasks that cannot start before
+    /// `fencedUntil`.
     private(set) var readyCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
     /// Attempts whose duplicate outcome was already counted.
-    private var countedDuplicates: Set<AttemptID> = []  // Bound: `Limits.rememberedEvictions`.
-    /// The view in which the ledger was reported as drained.
+    private var countedDuplicates: Set<AttemptID> = []  // Bound: at most `Limits.rememberedEvictions` entries.
+    /// The number of the view in which the ledger was last reported as empty and ready for deletion. Nil if it has not
+    /// been reported.
     private var drainedInView: UInt64?
 
     /// Makes this node's copy of a ledger the primary in the role's term, and prepares the recovery scan.
@@ -63,7 +66,8 @@ struct OwnedLedger: Sendable {
 
     mutating func advanceRecoveryScan() -> RecoveryScan.Step { recovery.advanceScan(in: primary.state) }
 
-    /// Whether the ledger was reported as drained. The next view may delete it, so it accepts nothing more in this view.
+    /// Whether the ledger was reported as empty in the current view. The next view may then delete the ledger, so it
+    /// must accept nothing more.
     var mayBeDeleted: Bool { drainedInView == primary.viewNumber }
 
     /// Emits `drained` if the ledger was created for another node, and has neither tasks nor key shards left.
@@ -77,31 +81,34 @@ struct OwnedLedger: Sendable {
     func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
         (isHome || retainsOutcomes) && !shards.hasMoves && retention.unwrittenCount == 0 && !recovery.hasPostponedTails
             && !retention.hasReleasedSteps && primary.state.usage.unfinishedCount == 0
-            && primary.isIdle(isLinked: isLinked)
+            && primary.isIdle(isConnected: isLinked)
     }
 
     // MARK: Shard handover
 
-    /// Starts a shard handover if the view requires one, or performs its next step.
-    mutating func advanceHandover(into effects: inout [OwnerEffect]) {
-        shards.advanceHandover(&primary, into: &effects)
+    /// Starts handing key shards over to other ledgers if the view requires that, or continues the handover in
+    /// progress.
+    mutating func advanceShardHandover(into effects: inout [OwnerEffect]) {
+        shards.advanceHandover(primary: &primary, into: &effects)
     }
 
-    mutating func handleShardsFrozen(view: UInt64) { shards.startShipping(primary.state.keys, view: view) }
+    mutating func startSendingKeysOfFrozenShards(viewNumber: UInt64) {
+        shards.startSendingKeys(primary.state.keys, viewNumber: viewNumber)
+    }
 
-    mutating func handleShipmentResult(isBound: Bool, view: UInt64, into effects: inout [OwnerEffect]) {
-        // The next maintenance tick retries a failed shipment.
-        if shards.endShipment(isBound: isBound, keys: primary.state.keys, view: view) {
-            advanceHandover(into: &effects)
+    mutating func finishKeyShipment(wasStored: Bool, viewNumber: UInt64, into effects: inout [OwnerEffect]) {
+        // If the batch of keys was not stored, the next maintenance tick sends it again.
+        if shards.finishShipmentIfDelivered(wasStored: wasStored, keys: primary.state.keys, viewNumber: viewNumber) {
+            advanceShardHandover(into: &effects)
         }
     }
 
     // MARK: Fencing delay
 
-    /// Queues an action until all current entries are committed. An action that clients or the registry can observe
-    /// also waits for the end of the fencing delay. Inherited state is not withheld, because it may already have been
-    /// visible.
-    mutating func deferUntilVisible(_ action: CommitAction) {
+    /// Queues an action until all current entries are committed. An action that clients or the Redis registry can
+    /// observe also waits until `fencedUntil` has passed. Actions for state inherited from the previous primary do not
+    /// wait for that time, because that state may already have been visible.
+    mutating func deferUntilVisibleToClients(_ action: CommitAction) {
         switch action {
         case .ended, .accepted, .markDirty:
             guard fencedUntil == nil else { return withheldActions.append(action) }
@@ -110,10 +117,12 @@ struct OwnedLedger: Sendable {
         primary.whenCommitted(action)
     }
 
-    /// Moves the end of the fencing delay to an earlier time. Never starts or extends a delay.
+    /// Moves `fencedUntil`, the time before which the ledger's tasks must not start, to `until` if that is earlier.
+    /// Never starts or extends a delay.
     mutating func shortenFencingDelay(to until: Instant) { fencedUntil = fencedUntil.map { min($0, until) } }
 
-    /// Ends the fencing delay and queues the withheld actions. Returns false if there is no delay, or if it continues.
+    /// Clears `fencedUntil` if that time has passed, and queues the actions that were held back until then. Returns
+    /// whether the delay ended in this call.
     mutating func endFencingDelayIfElapsed(at now: Instant) -> Bool {
         guard let until = fencedUntil, until <= now else { return false }
         fencedUntil = nil
@@ -124,7 +133,7 @@ struct OwnedLedger: Sendable {
 
     // MARK: Timers
 
-    /// Sets a timer for a task. One timer serves all of the task's deadlines at that time.
+    /// Sets a timer for a task, unless the task already has a timer at that time.
     mutating func setTimer(at time: Instant, for id: TaskID) {
         let timer = TaskTimer(at: time, id: id)
         if timers.position(of: timer) == nil { timers.insert(timer) }
@@ -139,22 +148,23 @@ struct OwnedLedger: Sendable {
 
     // MARK: Attempts
 
-    mutating func adjustReadyCount(_ change: Int, of queue: String) {
+    mutating func adjustReadyCount(by change: Int, ofQueue queue: String) {
         let count = (readyCountByQueue[queue] ?? 0) + change
         invariant(count >= 0, "a ledger's ready count is never negative")
         readyCountByQueue[queue] = count == 0 ? nil : count
     }
 
     @inline(__always)
-    func makeAssignment(_ record: TaskRecord) -> Assignment {
+    func makeAssignment(forNextAttemptOf record: TaskRecord) -> Assignment {
         Assignment(nextAttemptOf: record, ledger: primary.id, term: primary.term)
     }
 
-    /// Remembers a report that is a second outcome, and returns whether it has not been counted before.
+    /// Returns whether a report for an already finished task is a duplicate outcome that has not been counted yet, and
+    /// remembers the report.
     ///
-    /// A resend of the winning report is not a duplicate, nor is an attempt that did not finish the task. A duplicate
-    /// is resent until it is settled, but counts once.
-    mutating func recordDuplicateOutcome(_ report: AttemptReport, finalToken final: FencingToken?) -> Bool {
+    /// A resent copy of the report that finished the task is not a duplicate. Neither is the report of an attempt that
+    /// was stopped, released or suspended.
+    mutating func recordIfNewDuplicateOutcome(_ report: AttemptReport, finalToken final: FencingToken?) -> Bool {
         switch report.outcome {
         case .stopped, .released, .suspended: return false
         case .completed, .failed:
@@ -180,10 +190,10 @@ struct TaskTimer: Ordered, Comparable {
 extension [OwnedLedger] {
     var isRecovering: Bool { contains { $0.recovery.isScanning } }
 
-    /// Finds a task with a single lookup, and returns its ledger's index and the value that `read` extracts from its
-    /// record.
+    /// Searches all ledgers for a task. Returns the index of the task's ledger and the value that `read` extracts from
+    /// its record, or nil if no ledger has the task.
     @inline(__always)
-    func findTask<Value>(_ id: TaskID, _ read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
+    func findTask<Value>(_ id: TaskID, extracting read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
         let tag = id.ledgerTag
         let guess = firstIndex { TaskID.tag(of: $0.primary.id) == tag }
         if let guess, let value = self[guess].primary.state.tasks.withRecord(id, read) { return (guess, value) }
@@ -193,8 +203,10 @@ extension [OwnedLedger] {
         return nil
     }
 
-    /// Returns whether the task is inherited, and the recovery scan of its ledger has not reached it.
+    /// Returns whether the task was inherited in a failover, and the scan that rebuilds its in-memory state has not
+    /// reached it yet.
     func awaitsRecoveryScan(_ record: TaskRecord) -> Bool {
-        isRecovering && findTask(record.id, { _ in () }).map { self[$0.index].recovery.awaitsScan(record) } ?? false
+        isRecovering
+            && findTask(record.id, extracting: { _ in () }).map { self[$0.index].recovery.awaitsScan(record) } ?? false
     }
 }

@@ -12,7 +12,8 @@ struct Expirations: Sendable {
     }
 
     private var entries = SortedChunks<Entry>()  // Bound: one entry per task of the ledger.
-    /// Expired steps that stay as long as their workflow does, by workflow.
+    /// Workflow steps whose `resultTTL` has expired, but that are kept until their workflow is evicted. Keyed by
+    /// workflow.
     private var deferred: [TaskID: [TaskID]] = [:]  // Bound: one entry per task of the ledger.
     /// Expired steps whose workflow has been evicted.
     private var released: [TaskID] = []
@@ -21,12 +22,12 @@ struct Expirations: Sendable {
         !released.isEmpty || entries.first.map { $0.at <= time } ?? false
     }
 
-    mutating func add(_ id: TaskID, at time: Timestamp) { entries.insertIfAbsent(Entry(at: time, id: id)) }
-    mutating func remove(_ id: TaskID, at time: Timestamp) { entries.remove(Entry(at: time, id: id)) }
+    mutating func add(_ id: TaskID, expiringAt time: Timestamp) { entries.insertIfAbsent(Entry(at: time, id: id)) }
+    mutating func remove(_ id: TaskID, expiringAt time: Timestamp) { entries.remove(Entry(at: time, id: id)) }
     mutating func deferExpiry(ofStep step: TaskID, forWorkflow workflow: TaskID) {
         deferred[workflow, default: []].append(step)
     }
-    mutating func releaseSteps(of workflow: TaskID) { released += deferred.removeValue(forKey: workflow) ?? [] }
+    mutating func releaseDeferredSteps(of workflow: TaskID) { released += deferred.removeValue(forKey: workflow) ?? [] }
 
     mutating func popExpiredTask(by time: Timestamp) -> TaskID? {
         hasExpiredTasks(by: time) ? released.popLast() ?? entries.popFirst()?.id : nil

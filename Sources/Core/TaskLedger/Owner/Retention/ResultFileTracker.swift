@@ -11,14 +11,15 @@ struct ResultFileTracker: Sendable {
     /// For each task, the number of uncommitted entries that change which nodes must store its result.
     private(set) var unsettled: [TaskID: Int] = [:]  // Bound: one entry per uncommitted ledger entry.
 
-    func isSettled(_ id: TaskID) -> Bool { unsettled[id] == nil }
+    func hasNoUncommittedChanges(for id: TaskID) -> Bool { unsettled[id] == nil }
 
     mutating func incrementChangeCount() { changeCount += 1 }
 
-    mutating func markUnsettled(_ id: TaskID) { unsettled[id, default: 0] += 1 }
+    mutating func addUncommittedChange(for id: TaskID) { unsettled[id, default: 0] += 1 }
 
-    /// Records that one of the task's unsettling entries was committed, or that its ledger was lost.
-    mutating func markSettled(_ id: TaskID) {
+    /// Decrements the task's count of uncommitted entries that affect its result file. Called when such an entry is
+    /// committed, or when this node loses the ledger.
+    mutating func removeUncommittedChange(for id: TaskID) {
         let count = (unsettled[id] ?? 0) - 1
         invariant(count >= 0, "a result is settled once for each entry that unsettled it")
         unsettled[id] = count > 0 ? count : nil
@@ -27,10 +28,10 @@ struct ResultFileTracker: Sendable {
 
 extension LedgerEvent {
     /// Returns whether the event may allow a node to delete a result file.
-    func releasesResultHolders(wasDetached: Bool) -> Bool {
+    func mayMakeResultFileObsolete(hadResultFile: Bool) -> Bool {
         switch self {
         case .resultMoved: true
-        case .evicted, .retried: wasDetached
+        case .evicted, .retried: hadResultFile
         default: false
         }
     }

@@ -16,8 +16,8 @@ import DequeModule
 ///
 /// The index exists only in memory, and a new owner rebuilds it during the recovery scan.
 struct RetentionIndex: Sendable {
-    /// Finished tasks that may be evicted, oldest first, excluding dead letters. May contain tasks that are already
-    /// evicted, because the list is slow to search.
+    /// Finished tasks that may be evicted, oldest first, excluding dead letters. Tasks that are evicted for another
+    /// reason stay in this list, because finding them would be slow.
     private var evictable: Deque<TaskID> = []
     /// The evictable tasks whose results are stored as files.
     private var evictableFiles = SortedChunks<TaskID>()  // Bound: one entry per task of the ledger.
@@ -30,22 +30,24 @@ struct RetentionIndex: Sendable {
     /// All dead letters, oldest first. See `TaskOwner+DeadLetters.swift`.
     private(set) var deadLetters = SortedChunks<DeadLetterKey>()  // Bound: one entry per task of the ledger.
     private var evictableDeadLetters = SortedChunks<DeadLetterKey>()  // Bound: one entry per task of the ledger.
-    /// The dead letters whose outcome is not in the registry yet.
+    /// The dead letters whose outcome is not in the Redis registry yet.
     private var unwrittenDeadLetters: Set<TaskID> = []  // Bound: one entry per task of the ledger.
-    /// Finished tasks whose outcome is not in the registry yet, excluding dead letters.
+    /// Finished tasks whose outcome is not in the Redis registry yet, excluding dead letters.
     private var unwritten = SortedChunks<TaskID>()  // Bound: one entry per task of the ledger.
-    /// The last task in `unwritten` that an eviction pass had to keep. The next pass continues after this task.
+    /// The last task in `unwritten` that an eviction pass had to skip. The next pass continues after this task, or from
+    /// the start if nil.
     private var unwrittenCursor: TaskID?
-    /// The finished tasks by the expiry of their `resultTTL`, whichever other list they are in.
+    /// An index of the finished tasks by the time at which their `resultTTL` expires. Independent of the other lists.
     var expirations = Expirations()
 
     var evictableCount: Int { evictable.count }
-    /// The number of outcomes that are not in the registry yet, including dead letters.
+    /// The number of outcomes that are not in the Redis registry yet, including dead letters.
     var unwrittenCount: Int { unwritten.count + unwrittenDeadLetters.count }
     var unwrittenCountWithoutDeadLetters: Int { unwritten.count }
     /// The number of dead letters that stay because a workflow needs them.
     var retainedDeadLetterCount: Int { deadLetters.count - evictableDeadLetters.count - unwrittenDeadLetters.count }
-    /// The number of records, both steps and workflows, that are retained for a retry.
+    /// The number of records that are kept so that failed workflows can be retried, counting both the workflows and
+    /// their steps.
     var retryableTaskCount: Int { retryableWorkflows.tasks }
     var hasReleasedSteps: Bool { !releasedSteps.isEmpty }
     var oldestRetryableWorkflow: TaskID? { retryableWorkflows.oldest }
@@ -54,20 +56,20 @@ struct RetentionIndex: Sendable {
 
     // MARK: Adding and removing outcomes
 
-    /// Adds a newly finished task, as an outcome that the registry does not have yet.
+    /// Adds a newly finished task, and lists its outcome as not yet written to the Redis registry.
     mutating func addOutcome(of record: TaskRecord) {
         if record.isDeadLetter { deadLetters.insert(DeadLetterKey(record)) }
-        markUnwritten(record)
-        if let time = record.retainedUntil { expirations.add(record.id, at: time) }
+        markNotInRegistry(record)
+        if let time = record.retainedUntil { expirations.add(record.id, expiringAt: time) }
     }
 
-    private mutating func markUnwritten(_ record: TaskRecord) {
+    private mutating func markNotInRegistry(_ record: TaskRecord) {
         if record.isDeadLetter { unwrittenDeadLetters.insert(record.id) } else { unwritten.insert(record.id) }
     }
 
-    /// Removes an outcome from the unwritten lists, and returns whether it was listed. If so, the caller must retain
-    /// the task or mark it evictable.
-    mutating func markWritten(_ record: TaskRecord) -> Bool {
+    /// Removes a task from the lists of outcomes that the Redis registry lacks, and returns whether it was listed. If
+    /// it was, the caller must retain the task or mark it evictable.
+    mutating func removeFromUnwrittenIfListed(_ record: TaskRecord) -> Bool {
         record.isDeadLetter ? unwrittenDeadLetters.remove(record.id) != nil : unwritten.remove(record.id)
     }
 
@@ -85,7 +87,7 @@ struct RetentionIndex: Sendable {
     @discardableResult
     mutating func remove(_ record: TaskRecord) -> Bool {
         let wasRetainedForWorkflow =
-            record.spec.workflow.map { removeRetainedStep(record.id, of: $0.workflow) } ?? false
+            record.spec.workflow.map { removeStepIfRetained(record.id, ofWorkflow: $0.workflow) } ?? false
         guard record.isDeadLetter else { return wasRetainedForWorkflow || unwritten.remove(record.id) }
         deadLetters.remove(DeadLetterKey(record))
         evictableDeadLetters.remove(DeadLetterKey(record))
@@ -98,11 +100,11 @@ struct RetentionIndex: Sendable {
         if !remove(record), let position = evictable.firstIndex(of: record.id) { evictable.remove(at: position) }
     }
 
-    /// Records that a task no longer has a result file to evict.
-    mutating func removeFile(_ id: TaskID) { evictableFiles.remove(id) }
+    /// Removes a task from the list of evictable result files, because the task no longer has such a file.
+    mutating func removeFromEvictableFiles(_ id: TaskID) { evictableFiles.remove(id) }
 
-    /// Marks all stored outcomes as unwritten, and returns their tasks.
-    mutating func markAllUnwritten(in state: LedgerState) -> [TaskID] {
+    /// Marks all outcomes that were written to the Redis registry as not written, and returns the IDs of their tasks.
+    mutating func markAllNotInRegistry(in state: LedgerState) -> [TaskID] {
         let retained =
             retainedSteps.sorted { $0.key < $1.key }.flatMap(\.value) + releasedSteps.joined()
             + retryableWorkflows.takeAll()
@@ -115,7 +117,7 @@ struct RetentionIndex: Sendable {
         var marked: [TaskID] = []
         for id in stored {
             guard let record = state[id], record.status.isFinal else { continue }
-            markUnwritten(record)
+            markNotInRegistry(record)
             marked.append(id)
         }
         return marked
@@ -123,47 +125,48 @@ struct RetentionIndex: Sendable {
 
     // MARK: Workflows
 
-    mutating func retainStep(_ id: TaskID, of root: TaskID) {
-        retainedSteps[root, default: SortedChunks()].insertIfAbsent(id)
+    mutating func retainStep(_ id: TaskID, ofWorkflow workflow: TaskID) {
+        retainedSteps[workflow, default: SortedChunks()].insertIfAbsent(id)
     }
 
-    /// Keeps a failed workflow for a retry once the registry has its outcome. Returns false if the outcome was not
-    /// listed as unwritten.
-    mutating func retainForRetry(_ root: TaskRecord) -> Bool {
-        guard unwritten.remove(root.id) else { return false }
-        retryableWorkflows.add(root)
+    /// Keeps a failed workflow so that it can be retried. Call this once the Redis registry has stored the workflow's
+    /// outcome. Returns false, and does nothing, if the outcome was not waiting to be written.
+    mutating func tryRetainForRetry(workflow: TaskRecord) -> Bool {
+        guard unwritten.remove(workflow.id) else { return false }
+        retryableWorkflows.add(workflow)
         return true
     }
 
-    /// Returns whether the workflow has failed and its steps are exempt from eviction.
-    func isRetainedForRetry(_ root: TaskID, in tasks: TaskTable) -> Bool {
-        retryableWorkflows.contains(root)
-            || unwritten.position(of: root) != nil && tasks.withRecord(root, { $0.stepCount > 0 }) == true
+    /// Returns whether the workflow has failed and its steps are kept so that it can be retried.
+    func isRetainedForRetry(workflow: TaskID, in tasks: TaskTable) -> Bool {
+        retryableWorkflows.contains(workflow)
+            || unwritten.position(of: workflow) != nil && tasks.withRecord(workflow, { $0.stepCount > 0 }) == true
     }
 
     /// Makes a failed workflow and its steps evictable.
-    mutating func stopRetainingForRetry(_ root: TaskID, in state: LedgerState) {
-        retryableWorkflows.remove(root)
-        releaseSteps(of: root, in: state)
-        if let record = state[root], record.status.isFinal { markEvictable(record) }
+    mutating func stopRetainingForRetry(workflow: TaskID, in state: LedgerState) {
+        retryableWorkflows.remove(workflow)
+        releaseSteps(ofWorkflow: workflow, in: state)
+        if let record = state[workflow], record.status.isFinal { markEvictable(record) }
     }
 
-    /// Releases the steps of a workflow whose root is being evicted.
-    mutating func removeWorkflow(_ root: TaskID, in state: LedgerState) {
-        retryableWorkflows.remove(root)
-        releaseSteps(of: root, in: state)
-        expirations.releaseSteps(of: root)
+    /// Stops retaining the steps of a workflow whose own record is being evicted.
+    mutating func removeWorkflow(_ workflow: TaskID, in state: LedgerState) {
+        retryableWorkflows.remove(workflow)
+        releaseSteps(ofWorkflow: workflow, in: state)
+        expirations.releaseDeferredSteps(of: workflow)
     }
 
     /// Makes the retained steps of a workflow evictable, once the workflow no longer needs them.
-    mutating func releaseSteps(of root: TaskID, in state: LedgerState) {
-        guard let steps = retainedSteps.removeValue(forKey: root) else { return }
+    mutating func releaseSteps(ofWorkflow workflow: TaskID, in state: LedgerState) {
+        guard let steps = retainedSteps.removeValue(forKey: workflow) else { return }
         releasedSteps.append(steps)
-        processReleasedSteps(in: state)
+        markReleasedStepsEvictable(in: state)
     }
 
-    /// Makes a batch of released steps evictable. One batch covers all tasks of a workflow without groups.
-    mutating func processReleasedSteps(in state: LedgerState) {
+    /// Marks a batch of the steps that their workflows no longer need as evictable. One batch is large enough for all
+    /// tasks of a workflow without step groups.
+    mutating func markReleasedStepsEvictable(in state: LedgerState) {
         var remaining = 2 * Limits.workflowTasks + WorkflowPlan.Occasion.allCases.count
         while remaining > 0, let last = releasedSteps.indices.last {
             remaining -= 1
@@ -173,10 +176,11 @@ struct RetentionIndex: Sendable {
         }
     }
 
-    /// Removes a task from the lists of tasks retained for a workflow, and returns whether it was listed.
-    private mutating func removeRetainedStep(_ id: TaskID, of root: TaskID) -> Bool {
-        guard id != root else { return retryableWorkflows.remove(id) }
-        if retainedSteps[root]?.remove(id) == true { return true }
+    /// Removes a step, or the workflow itself, from the lists of tasks that are kept for a workflow. Returns whether
+    /// the task was listed.
+    private mutating func removeStepIfRetained(_ id: TaskID, ofWorkflow workflow: TaskID) -> Bool {
+        guard id != workflow else { return retryableWorkflows.remove(id) }
+        if retainedSteps[workflow]?.remove(id) == true { return true }
         for position in releasedSteps.indices where releasedSteps[position].remove(id) { return true }
         return false
     }
@@ -185,19 +189,24 @@ struct RetentionIndex: Sendable {
 
     mutating func popOldestEvictable() -> TaskID? { evictable.popFirst() }
 
-    /// Returns popped tasks that could not be evicted yet to the front of the list.
+    /// Puts tasks from `popOldestEvictable` back at the front of the eviction list, because they could not be evicted
+    /// yet.
     mutating func putBackEvictable(_ ids: [TaskID]) { evictable.prepend(contentsOf: ids) }
 
-    /// The oldest unwritten outcome that an eviction pass has not skipped. Nil if there is none.
+    /// The oldest finished task that is not in the Redis registry yet and that the current eviction pass has not
+    /// skipped. Nil if there is none.
     var nextUnwritten: TaskID? { unwritten.position(after: unwrittenCursor).map { unwritten[$0] } }
 
-    /// Moves `nextUnwritten` past an outcome that has to stay.
+    /// Makes the current eviction pass skip a task that cannot be evicted yet, so that `nextUnwritten` returns the
+    /// following task.
     mutating func skipUnwrittenOutcome(_ id: TaskID) { unwrittenCursor = id }
 
-    /// Removes an outcome that is evicted before the registry has it.
+    /// Removes a task from `unwritten`, because it is being evicted before its outcome was written to the Redis
+    /// registry.
     mutating func dropUnwrittenOutcome(_ id: TaskID) { unwritten.remove(id) }
 
-    /// Resets the cursor at the end of `unwritten`, so that the next pass reconsiders the outcomes that had to stay.
+    /// Restarts the eviction pass over `unwritten` if it has reached the end, so that skipped tasks are considered
+    /// again.
     mutating func resetUnwrittenCursor() { if nextUnwritten == nil { unwrittenCursor = nil } }
 
     // MARK: Consistency check
@@ -212,12 +221,12 @@ struct RetentionIndex: Sendable {
         var kept = Set(unwritten).union(evictable).union(listed)
         kept.formUnion(releasedSteps.joined())
         kept.formUnion(state.sortedIDs.filter(retryableWorkflows.contains))
-        for (root, steps) in retainedSteps {
+        for (workflow, steps) in retainedSteps {
             // Even without a registry, a workflow releases its steps only once its outcome is committed.
             guard
-                isRetainedForRetry(root, in: state.tasks) || unwritten.position(of: root) != nil
+                isRetainedForRetry(workflow: workflow, in: state.tasks) || unwritten.position(of: workflow) != nil
                     || steps.allSatisfy({ state[$0].map { ledger.isRetainedByWorkflow($0) } == true })
-            else { return "steps of \(root) are retained, but the workflow does not need them" }
+            else { return "steps of \(workflow) are retained, but the workflow does not need them" }
             kept.formUnion(steps)
         }
         let unlisted = state.tasks.first { record in

@@ -7,23 +7,23 @@ struct RetryableWorkflows: Sendable {
         var tasks: Int
     }
 
-    private var entries = SortedChunks<Entry>()  // Bound: `Retention.retryableWorkflowTasks`.
+    private var entries = SortedChunks<Entry>()  // Bound: at most `Retention.retryableWorkflowTasks` entries.
     /// The number of retained records, counting both steps and workflows.
     private(set) var tasks = 0
 
     var oldest: TaskID? { entries.first?.key }
 
-    func contains(_ root: TaskID) -> Bool { entries.position(of: root) != nil }
+    func contains(_ workflow: TaskID) -> Bool { entries.position(of: workflow) != nil }
 
-    mutating func add(_ root: TaskRecord) {
-        remove(root.id)
-        entries.insert(Entry(key: root.id, tasks: Int(root.stepCount) + 1))
-        tasks += Int(root.stepCount) + 1
+    mutating func add(_ workflow: TaskRecord) {
+        remove(workflow.id)
+        entries.insert(Entry(key: workflow.id, tasks: Int(workflow.stepCount) + 1))
+        tasks += Int(workflow.stepCount) + 1
     }
 
     @discardableResult
-    mutating func remove(_ root: TaskID) -> Bool {
-        guard let position = entries.position(of: root) else { return false }
+    mutating func remove(_ workflow: TaskID) -> Bool {
+        guard let position = entries.position(of: workflow) else { return false }
         tasks -= entries.remove(at: position).tasks
         return true
     }

@@ -20,20 +20,20 @@ public struct ScrubPlan: Sendable {
         nextPass = now + interval / 24
     }
 
-    /// Queues a result for immediate verification. The queue is bounded, because a lost disk makes all of its results
-    /// suspect; the next pass covers the rest.
-    public mutating func markSuspect(_ id: ResultID) {
+    /// Queues a result file for immediate verification. Does nothing if the queue is full, which can happen because a
+    /// lost disk affects all of its files. The next regular pass verifies the files that were not queued.
+    public mutating func markPossiblyCorrupt(_ id: ResultID) {
         guard suspectResults.count < Limits.suspectResults, !suspectResults.contains(id) else { return }
         suspectResults.append(id)
     }
 
-    /// Returns the next result to verify, or nil if none is due.
+    /// Returns the next result file to verify, or nil if none is due.
     ///
-    /// - Parameter all: Returns all results. Called when a pass starts.
-    public mutating func nextResultToVerify(at now: Instant, among all: () -> [ResultID]) -> ResultID? {
+    /// - Parameter allResults: Returns the IDs of all result files. Called when a verification pass starts.
+    public mutating func nextResultToVerify(at now: Instant, among allResults: () -> [ResultID]) -> ResultID? {
         if let id = suspectResults.popFirst() { return id }
         if waiting.isEmpty, now >= nextPass {
-            waiting = Deque(all())
+            waiting = Deque(allResults())
             nextPass = now + interval
         }
         return waiting.popFirst()

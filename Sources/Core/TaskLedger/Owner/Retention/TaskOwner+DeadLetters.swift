@@ -11,7 +11,8 @@ public import ApusPrimitives
 ///
 /// A ledger that has failed over does not drain while it has dead letters.
 extension TaskOwner {
-    /// Evicts up to `tasksPerStep` dead letters per ledger that exceed the limits. Call this periodically.
+    /// Evicts the oldest dead letters that exceed the limits on number, size or age, at most `tasksPerStep` per ledger.
+    /// Call this periodically.
     public mutating func evictExcessDeadLetters(wallClock: Timestamp) {
         for index in ledgers.indices {
             var remaining = settings.tasksPerStep
@@ -25,7 +26,7 @@ extension TaskOwner {
                     !record.hasPendingCallback
                 else { break }
                 remaining -= 1
-                evict(record, in: index)
+                evict(record, inLedgerAt: index)
                 meters.counters.deadLettersEvicted += 1
             }
         }
@@ -35,19 +36,19 @@ extension TaskOwner {
     public struct BulkChangeProgress: Sendable {
         /// The number of matching dead letters that were retried or purged.
         public private(set) var done = 0
-        /// The number of matching dead letters for which a later request may succeed.
+        /// The number of matching dead letters that could not be retried or purged now, but may be by a later request.
         public private(set) var deferred = 0
-        /// The number of matching dead letters that the rules for a retry or purge rejected.
+        /// The number of matching dead letters that are not eligible for the retry or purge.
         public private(set) var rejected = 0
         public fileprivate(set) var isComplete = false
-        /// The tasks that the last step retried.
+        /// The tasks that the most recent call of `retryOrPurgeDeadLetters` retried.
         public fileprivate(set) var restarted: [TaskID] = []
         fileprivate var ledger: LedgerID?
         /// The workflows that this bulk change has retried through one of their steps.
         fileprivate var workflows: Set<TaskID> = []  // Bound: one entry per dead letter.
         fileprivate var last: DeadLetterKey?
-        /// The ledger's newest dead letter when the scan reached the ledger, so that tasks that fail again are not
-        /// retried twice.
+        /// The last dead letter to process in the current ledger, fixed when the scan reached that ledger. This
+        /// prevents a task that fails again from being retried twice.
         fileprivate var end: DeadLetterKey?
 
         /// Whether the filter reads error messages, which may be long.
@@ -55,7 +56,7 @@ extension TaskOwner {
 
         public init(readsErrors: Bool = false) { self.readsErrors = readsErrors }
 
-        fileprivate mutating func countDecision(_ decision: TaskChangeDecision) {
+        fileprivate mutating func incrementCount(for decision: TaskChangeDecision) {
             switch decision {
             case .done: done += 1
             case .full, .unsettled: deferred += 1
@@ -64,14 +65,14 @@ extension TaskOwner {
         }
     }
 
-    /// Retries or purges the next matching dead letters, oldest first, as capacity allows. Call this until
-    /// `progress.isComplete`.
+    /// Retries or purges the next batch of matching dead letters, oldest first, as capacity allows. Call this
+    /// repeatedly until `progress.isComplete` is true.
     ///
-    /// - Parameter request: Creates a request number for each ledger that this step changes. The effect
-    ///   `accepted(request)` follows once that ledger's changes are committed.
+    /// - Parameter makeRequestID: Called once for each ledger that this call changes. An `accepted` effect with the
+    ///   returned ID is emitted once that ledger's changes are committed.
     public mutating func retryOrPurgeDeadLetters(
-        _ progress: inout BulkChangeProgress, isPurge: Bool, at now: Instant, timestamp: Timestamp,
-        request: () -> UInt64,
+        progress: inout BulkChangeProgress, isPurge: Bool, at now: Instant, timestamp: Timestamp,
+        makeRequestID: () -> UInt64,
         where matches: (TaskRecord) -> Bool
     ) {
         var remaining =
@@ -93,33 +94,35 @@ extension TaskOwner {
                 progress.last = deadLetter
                 guard let record = ledgers[index].primary.state[deadLetter.id], matches(record) else { continue }
                 guard !isPurge else {
-                    progress.countDecision(ledgers[index].primary.isCongested ? .full : purge(record, in: index))
+                    progress.incrementCount(
+                        for: ledgers[index].primary.isCongested ? .full : purgeDeadLetter(record, inLedgerAt: index))
                     continue
                 }
                 let root = record.spec.workflow?.workflow
                 let isCovered = root.map(progress.workflows.contains) == true && isInRetryingWorkflow(record)
-                let decision = isCovered ? .done : retry(record, with: [], in: index, at: now, timestamp)
-                progress.countDecision(decision)
+                let decision =
+                    isCovered ? .done : retry(record, with: [], inLedgerAt: index, at: now, timestamp: timestamp)
+                progress.incrementCount(for: decision)
                 guard decision == .done, record.spec.workflow?.isStep != false || !isCovered else { continue }
                 progress.restarted.append(record.id)
                 if let root, !isCovered, isInRetryingWorkflow(record) {
                     progress.workflows.insert(root)
-                    // Charge the budget for the steps that the workflow's retry has read.
+                    // Retrying the workflow read all of its steps, so count them toward this call's batch size.
                     remaining -= min(remaining, ledgers[index].workflows[root]?.members.count ?? 0)
                 }
             }
-            if progress.done > before { ledgers[index].deferUntilVisible(.accepted(request: request())) }
+            if progress.done > before { ledgers[index].deferUntilVisibleToClients(.accepted(request: makeRequestID())) }
             guard remaining > 0 else { return }
         }
         progress.isComplete = true
     }
 
-    mutating func purge(_ record: TaskRecord, in index: Int) -> TaskChangeDecision {
+    mutating func purgeDeadLetter(_ record: TaskRecord, inLedgerAt index: Int) -> TaskChangeDecision {
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
         if record.spec.isWorkflow || ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
         guard record.status.isFinal else { return .notEnded }
         guard record.isDeadLetter else { return .notDeadLetter }
-        evict(record, in: index)
+        evict(record, inLedgerAt: index)
         return .done
     }
 }

@@ -3,11 +3,11 @@ public import ApusPrimitives
 /// The limits on the finished tasks that a ledger keeps. The simulator uses smaller limits, so that short runs reach
 /// them.
 public struct Retention: Sendable, Hashable {
-    /// The number of outcomes kept although the registry has them.
+    /// The number of outcomes that a ledger keeps for fast lookups after they are written to the Redis registry.
     public var cachedOutcomes = Limits.cachedOutcomes
-    /// The number of outcomes kept if there is no registry.
+    /// The number of outcomes that a ledger keeps if the cluster has no Redis registry.
     public var outcomesWithoutRegistry = Limits.outcomesWithoutRegistry
-    /// The number of outcomes that may wait to be written to the registry.
+    /// The maximum number of outcomes that may be waiting to be written to the Redis registry.
     public var unwrittenOutcomes = Limits.unwrittenOutcomes
     /// The approximate bytes that all outcomes together may use.
     public var outcomeBytes = Limits.outcomeBytes
@@ -40,29 +40,33 @@ extension TaskOwner {
         }
     }
 
-    /// Records that the registry has stored a task's outcome, which makes the task evictable unless a workflow needs
-    /// it.
+    /// Records that the Redis registry has stored a task's outcome, which makes the task evictable unless a workflow
+    /// needs it.
     ///
-    /// The newest stored outcomes stay in the ledger for fast lookups. Among the ledgers whose founders are gone, all
-    /// but the newest `Limits.rememberedLedgers` keep only dead letters, signals, files and failed workflows.
+    /// The newest stored outcomes stay in the ledger for fast lookups. Of the ledgers that were taken over from other
+    /// nodes, only the newest `Limits.rememberedLedgers` do this. The others keep only dead letters, signals, files and
+    /// failed workflows.
     ///
-    /// - Parameter token: The token of the stored outcome. The task may have a later outcome by now.
-    public mutating func handleOutcomeStored(_ id: TaskID, under token: FencingToken) {
-        guard let (index, record) = ledgers.findTask(id, { $0 }), record.status.isFinal, record.resultToken == token
+    /// - Parameter token: The fencing token of the stored outcome. The call is ignored if the task has a different
+    ///   outcome by now.
+    public mutating func markOutcomeStoredInRegistry(of id: TaskID, token: FencingToken) {
+        guard let (index, record) = ledgers.findTask(id, extracting: { $0 }), record.status.isFinal,
+            record.resultToken == token
         else {
             return
         }
-        if ledgers[index].markOutcomeStored(record) { evictExcessOutcomes(in: index) }
+        if ledgers[index].markOutcomeStored(record) { evictExcessOutcomes(inLedgerAt: index) }
     }
 
-    /// Evicts a finished task immediately. If it is still listed as evictable, a later eviction pass skips it.
-    mutating func evict(_ record: TaskRecord, in index: Int) {
+    /// Evicts a finished task immediately. The task's ID may stay in the list of evictable tasks, where a later
+    /// eviction pass skips it.
+    mutating func evict(_ record: TaskRecord, inLedgerAt index: Int) {
         ledgers[index].retention.remove(record)
-        self.appendEvent(.evicted(record.id), in: index)
+        self.appendEvent(.evicted(record.id), inLedgerAt: index)
     }
 
     /// Evicts up to `tasksPerStep` outcomes that exceed the limits on their number, bytes or files.
-    mutating func evictExcessOutcomes(in index: Int) {
+    mutating func evictExcessOutcomes(inLedgerAt index: Int) {
         let isHome = ledgers[index].isHome
         let retention = settings.retention
         let limit =
@@ -74,20 +78,20 @@ extension TaskOwner {
         var held: [TaskID] = []
         var remaining = settings.tasksPerStep
         let retryableTaskCount = ledgers[index].retention.retryableTaskCount
-        ledgers[index].releaseExcessWorkflows(limits: retention, budget: &remaining)
+        ledgers[index].stopRetainingExcessFailedWorkflows(limits: retention, workflowBudget: &remaining)
         while remaining > 0,
             ledgers[index].retention.evictableCount + held.count > limit
                 || ledgers[index].primary.state.usage.outcomeCost > bytes,
             let oldest = ledgers[index].retention.popOldestEvictable()
         {
             remaining -= 1
-            if !evictIfPossible(oldest, in: index) { held.append(oldest) }
+            if !evictIfPossible(oldest, inLedgerAt: index) { held.append(oldest) }
         }
         ledgers[index].retention.putBackEvictable(held)
         let hasMoreToRelease = retryableTaskCount > 0 || ledgers[index].retention.hasReleasedSteps
         // Stop at a task whose webhook delivery does not exist yet. A later pass evicts it.
         while remaining > 0, let oldest = ledgers[index].retention.oldestEvictableFile, exceedsFileQuota,
-            evictIfPossible(oldest, in: index)
+            evictIfPossible(oldest, inLedgerAt: index)
         {
             remaining -= 1
         }
@@ -105,30 +109,31 @@ extension TaskOwner {
             } else {
                 ledgers[index].retention.dropUnwrittenOutcome(oldest)
                 meters.counters.outcomesEvictedEarly += 1
-                appendEvent(.evicted(oldest), in: index)
+                appendEvent(.evicted(oldest), inLedgerAt: index)
             }
         }
     }
 
-    /// Evicts a task, and returns false if the task must stay for now.
-    private mutating func evictIfPossible(_ id: TaskID, in index: Int) -> Bool {
+    /// Evicts a finished task. Returns false if a workflow or a webhook still needs the task. Returns true if the task
+    /// was evicted, or no longer needs to be.
+    private mutating func evictIfPossible(_ id: TaskID, inLedgerAt index: Int) -> Bool {
         let found = ledgers[index].primary.state.tasks.withRecord(id) {
             (isOutcome: $0.status.isFinal && !$0.isDeadLetter, isHeld: ledgers[index].mustRetain($0))
         }
         // The task may have been evicted for another reason, or retried.
         guard let found, found.isOutcome else {
-            ledgers[index].retention.removeFile(id)
+            ledgers[index].retention.removeFromEvictableFiles(id)
             return true
         }
         if found.isHeld { return false }
         if !settings.hasRegistry { meters.counters.outcomesEvictedEarly += 1 }
-        self.appendEvent(.evicted(id), in: index)
+        self.appendEvent(.evicted(id), inLedgerAt: index)
         return true
     }
 
-    /// Schedules all retained outcomes to be written again, after the registry has lost its data.
-    public mutating func rewriteOutcomes() {
-        for index in ledgers.indices { ledgers[index].rewriteOutcomes() }
+    /// Queues all retained outcomes to be written to the Redis registry again, after the registry has lost its data.
+    public mutating func queueOutcomesForRegistryRewrite() {
+        for index in ledgers.indices { ledgers[index].queueOutcomesForRegistryRewrite() }
     }
 
     // MARK: Expiry
@@ -138,7 +143,7 @@ extension TaskOwner {
         for index in ledgers.indices where !ledgers[index].recovery.isScanning {
             var remaining = settings.tasksPerStep
             var postponed: [TaskID] = []
-            defer { for id in postponed { ledgers[index].retention.expirations.add(id, at: wallClock) } }
+            defer { for id in postponed { ledgers[index].retention.expirations.add(id, expiringAt: wallClock) } }
             while remaining > 0, let id = ledgers[index].retention.expirations.popExpiredTask(by: wallClock) {
                 remaining -= 1
                 // A postponed task may have been retried or evicted in the meantime.
@@ -149,7 +154,7 @@ extension TaskOwner {
                 } else if !isVisible(record) || record.hasPendingCallback || parents.isAwaited(id) {
                     postponed.append(id)
                 } else {
-                    evict(record, in: index)
+                    evict(record, inLedgerAt: index)
                 }
             }
         }
@@ -160,11 +165,11 @@ extension TaskOwner {
         ledgers.indices.contains { ledgers[$0].retention.expirations.hasExpiredTasks(by: time) }
     }
 
-    /// Returns whether a completed step is stored only because other steps of its workflow have a longer `resultTTL`.
-    /// The step's own lifetime counts from the end of the workflow.
+    /// Returns whether a completed step's own `resultTTL`, counted from the end of its workflow, has expired. Such a
+    /// step is still stored only because its workflow is.
     public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
         guard step.status == .completed, let part = step.spec.workflow, part.isStep,
-            let end = ledgers.findTask(part.workflow, { $0.finishedAt })?.value
+            let end = ledgers.findTask(part.workflow, extracting: { $0.finishedAt })?.value
         else { return false }
         return end + .milliseconds(Int64(clamping: step.spec.resultTTL)) <= wallClock
     }
@@ -177,7 +182,8 @@ extension TaskOwner {
         set { resultFiles.quota = newValue }
     }
 
-    /// A counter that increases whenever the detached results of this node's tasks, or their holders, may have changed.
+    /// A counter that increases whenever the result files of this node's tasks, or the nodes that store them, may have
+    /// changed.
     public var detachedChanges: Int { resultFiles.changeCount }
 
     private var exceedsFileQuota: Bool {
@@ -192,37 +198,42 @@ extension TaskOwner {
             bytes: ledgers.reduce(0) { $0 + $1.primary.state.usage.fileBytes })
     }
 
-    /// Records a result's new holders, after some former holders have left or lost their disks.
+    /// Records the nodes that now store a result file, after some of the previous nodes have left or lost their disks.
     public mutating func updateResultHolders(_ id: ResultID, to holders: [StoreHolder]) {
         guard !holders.isEmpty, let index = ledgerIndex(of: id.task),
             let (known, detached) = ledgers[index].primary.state[id.task]?.detachedResult, known == id,
             detached.holders != holders
         else { return }
-        appendEvent(.resultMoved(id.task, id.token, to: Array(holders.prefix(Limits.copies))), in: index)
+        appendEvent(.resultMoved(id.task, id.token, to: Array(holders.prefix(Limits.copies))), inLedgerAt: index)
     }
 
-    /// Returns whether `holder` must keep a result that it stores.
+    /// Returns whether the node `holder` must keep its copy of a result file. Returns `unknown` if this node does not
+    /// know the task.
     public func resultRetentionDecision(for id: ResultID, heldBy holder: StoreHolder) -> ResultNeed {
-        guard resultFiles.isSettled(id.task), ledgers.allSatisfy(\.recovery.areInheritedEntriesCommitted) else {
+        guard resultFiles.hasNoUncommittedChanges(for: id.task),
+            ledgers.allSatisfy(\.recovery.areInheritedEntriesCommitted)
+        else {
             return .needed
         }
         if let record = task(id.task) {
-            return record.resultRetentionNeed(of: id.token, by: holder, isSettled: isVisible(record))
+            return record.resultRetentionNeed(
+                forAttempt: id.token, storedBy: holder, isOutcomeCommitted: isVisible(record))
         }
         return hasEvicted(id.task) ? .obsolete : .unknown
     }
 }
 
 extension Limits {
-    /// The number of outcomes that a ledger keeps although the registry has them.
+    /// The number of outcomes that a ledger keeps for fast lookups after they are written to the Redis registry.
     public static let cachedOutcomes = 10_000
-    /// Approximate bytes that the records of signals and files may occupy in one ledger. Their keys then leave about a third
-    /// of `maxKeyBytes` to other keys.
+    /// The approximate bytes that the records of signals and files may occupy in one ledger. At this limit, the keys of
+    /// those records use about two thirds of `maxKeyBytes`.
     public static let storedValueBytes = 512 << 20
-    /// The number of ledgers without a founder, newest in the cluster first, that keep outcomes like other ledgers.
-    /// Each node restart leaves one such ledger.
+    /// The number of ledgers that still keep finished tasks after the node for which they were created is gone. The
+    /// newest such ledgers in the cluster are chosen. Each node restart leaves one such ledger.
     public static let rememberedLedgers = 8
-    /// The number of outcomes that may wait for the registry. The oldest are evicted first.
+    /// The maximum number of a ledger's outcomes that may be waiting to be written to the Redis registry. Beyond this
+    /// limit, the oldest are evicted.
     public static let unwrittenOutcomes = 1_000_000
     /// The number of outcomes that a ledger keeps if there is no registry. The oldest are evicted first.
     public static let outcomesWithoutRegistry = 100_000

@@ -30,7 +30,7 @@ extension TaskOwner {
     }
 
     /// Returns the length of the longest prefix of `specs` that fits the remaining capacity.
-    public func countWithinCapacity(_ specs: some Sequence<TaskSpec>) -> Int {
+    public func prefixLengthWithinCapacity(of specs: some Sequence<TaskSpec>) -> Int {
         let remainingCapacity = remainingCapacity
         var bytes = remainingCapacityBytes
         var count = 0
@@ -42,9 +42,11 @@ extension TaskOwner {
         return count
     }
 
-    /// Returns the seconds after which the first of these tasks may fit: 1...`Limits.retryAfterSeconds`.
+    /// Returns the estimated number of seconds until the node has capacity for the first of these tasks, from 1 to
+    /// `Limits.retryAfterSeconds`.
     public func secondsUntilCapacity(for specs: some Sequence<TaskSpec>) -> Int {
-        guard let first = specs.first(where: { _ in true }), countWithinCapacity(CollectionOfOne(first)) == 0 else {
+        guard let first = specs.first(where: { _ in true }), prefixLengthWithinCapacity(of: CollectionOfOne(first)) == 0
+        else {
             return 1
         }
         var excessTasks = Double(remainingCapacity == 0 ? 1 : 0)
@@ -54,11 +56,11 @@ extension TaskOwner {
             let cost = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCost }
             excessTasks = max(excessTasks, Double(bytes) * Double(max(open, 1)) / Double(max(cost, 1)))
         }
-        return meters.drain.secondsToDrain(excessTasks)
+        return meters.drain.estimatedSecondsToFinish(taskCount: excessTasks)
     }
 
     /// Samples the rate at which tasks finish. Call this periodically.
-    public mutating func sampleDrainRate(at now: Instant) { meters.sampleDrainRate(at: now) }
+    public mutating func sampleTaskFinishRate(at now: Instant) { meters.sampleDrainRate(at: now) }
 }
 
 /// The recent rate at which tasks finish.
@@ -81,7 +83,7 @@ struct DrainRate: Sendable {
 
     /// Returns the estimated seconds until `count` tasks have finished. The estimate is capped, because the rate may
     /// change at any time.
-    func secondsToDrain(_ count: Double) -> Int {
+    func estimatedSecondsToFinish(taskCount count: Double) -> Int {
         guard let perSecond else { return 1 }
         guard perSecond > 0 else { return Limits.retryAfterSeconds }
         return Int(min(max((count / perSecond).rounded(.up), 1), Double(Limits.retryAfterSeconds)))

@@ -23,21 +23,24 @@ extension TaskOwner {
     ///
     /// - Parameter id: The ID that the submission would have as a task of its own.
     /// - Returns: The task into which the submission was merged, or nil if it needs its own task.
-    mutating func coalesceByUniqueKey(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> TaskID? {
+    mutating func coalesceByUniqueKey(_ spec: TaskSpec, submissionID id: TaskID, inLedgerAt index: Int, at now: Instant)
+        -> TaskID?
+    {
         guard let unique = spec.unique, let lane = spec.orderingKey else { return nil }
         let last = ledgers[index].primary.state.lastTask(withOrderingKey: lane)
-        if let last { ensureRecovered(last, in: index) }
+        if let last { recoverTaskIfNotYetScanned(last, inLedgerAt: index) }
         guard unique.onRepeat != .keep else {
-            return coalesceKeepingFirst(last, for: spec, id, lane, in: index, at: now)
+            return coalesceKeepingExistingTask(
+                lastTask: last, submission: spec, submissionID: id, orderingKey: lane, inLedgerAt: index, at: now)
         }
         let marker = KeyName(key: "\(TaskSpec.reservedKeyPrefix)taken/\(id)", orderingKey: lane)
         if let earlier = ledgers[index].primary.state.keys[marker] { return earlier.task }
         guard let last,
-            var change = ledgers[index].primary.state.tasks.withRecord(last, { $0.amendment(for: spec, at: now) })
+            var change = ledgers[index].primary.state.tasks.withRecord(last, { $0.amendment(merging: spec, at: now) })
                 ?? nil
         else { return nil }
         guard change.payload != nil else {
-            amendTask(last, change, in: index)
+            amendTask(last, change, inLedgerAt: index)
             return nil
         }
         change.binding =
@@ -45,19 +48,21 @@ extension TaskOwner {
             ?? KeyBinding(
                 name: marker, body: BodyDigest(high: 0, low: 0), task: last,
                 expiresAt: now + Limits.coalescedRequestRetention)
-        amendTask(last, change, in: index)
+        amendTask(last, change, inLedgerAt: index)
         return last
     }
 
-    private mutating func coalesceKeepingFirst(
-        _ last: TaskID?, for spec: TaskSpec, _ id: TaskID, _ lane: String, in index: Int, at now: Instant
+    private mutating func coalesceKeepingExistingTask(
+        lastTask last: TaskID?, submission spec: TaskSpec, submissionID id: TaskID, orderingKey lane: String,
+        inLedgerAt index: Int, at now: Instant
     ) -> TaskID? {
         let unfinished = last.flatMap { ledgers[index].primary.state[$0] }.flatMap {
             $0.mayStillRun(at: now) ? $0 : nil
         }
-        let held = ledgers[index].primary.state.keys[Uniqueness.uniqueHolderKey(ofLane: lane)].flatMap {
-            $0.expiresAt > now && $0.body != .releasedPeriod ? $0.task : nil
-        }
+        let held = ledgers[index].primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane)]
+            .flatMap {
+                $0.expiresAt > now && $0.body != .releasedPeriod ? $0.task : nil
+            }
         let kept: TaskID? =
             switch spec.unique?.until {
             case .start, nil: unfinished?.wasNeverLeased == true ? last : nil
@@ -69,18 +74,19 @@ extension TaskOwner {
         var change = Amendment(binding: makeKeyBinding(of: spec, to: kept, at: now))
         if spec.isSignal, let unfinished {
             markSignalAwaited(kept)
-            // A signal must last as long as its longest waiter.
-            if let expiry = spec.expiry.map({ unfinished.expiry(after: $0, at: now) }),
+            // Extend the signal's expiry, because the signal must exist for as long as any task waits for it.
+            if let expiry = spec.expiry.map({ unfinished.expiry(afterMilliseconds: $0, from: now) }),
                 unfinished.expires.map({ $0 < expiry.at }) ?? false
             {
                 change.expiry = expiry
             }
-            // Only the signal's sender chooses a lifetime.
+            // Apply only an explicit lifetime, which comes from the signal's sender. Tasks that wait for the signal
+            // submit the default.
             if spec.resultTTL != Limits.defaultSignalTTLMilliseconds { change.resultTTL = spec.resultTTL }
         }
-        // Use an amendment instead of `keysBound`: a new primary adopts `keysBound` from a tail, so the key could name
-        // a task that was not adopted.
-        if change != Amendment() { amendTask(kept, change, in: index) }
+        // Bind the key in an amendment, not in a `keysBound` event. A new primary adopts uncommitted `keysBound` events
+        // from other replicas, so the key could end up naming a task that was not adopted.
+        if change != Amendment() { amendTask(kept, change, inLedgerAt: index) }
         return kept
     }
 
@@ -90,7 +96,8 @@ extension TaskOwner {
 }
 
 extension BodyDigest {
-    /// Marks a key with `until: SECONDS` as free, because its task was cancelled or has expired.
+    /// The body that marks a deduplication key with a fixed period (`until: SECONDS`) as free again, because its task
+    /// was cancelled or has expired.
     static let releasedPeriod = BodyDigest(high: 0, low: 1)
 }
 
@@ -103,9 +110,10 @@ extension TaskRecord {
 
     fileprivate func mayStillRun(at now: Instant) -> Bool { !isCancelRequested && expires.map { $0 > now } ?? true }
 
-    /// Returns the amendment that merges a submission into this task, or nil if it cannot be merged. An amendment
-    /// without a payload means that this task is full and should start now.
-    fileprivate func amendment(for request: TaskSpec, at now: Instant) -> Amendment? {
+    /// Returns the amendment that merges a submission into this task, or nil if it cannot be merged. If the amendment
+    /// has no payload, the submission was not merged: this task's payload is full, and the amendment only makes the
+    /// task start now.
+    fileprivate func amendment(merging request: TaskSpec, at now: Instant) -> Amendment? {
         guard let own = spec.unique, let wanted = request.unique, own.onRepeat == wanted.onRepeat, wasNeverLeased,
             mayStillRun(at: now)
         else { return nil }
@@ -115,21 +123,24 @@ extension TaskRecord {
             if let limit = own.maxDelayMilliseconds { start = min(start, enqueuedAt + .milliseconds(Int64(limit))) }
             var change = Amendment(
                 payload: .replaced(request.payload), start: start > now ? .at(start) : immediateStart,
-                expiry: request.expiry.map { expiry(after: $0, at: now) })
+                expiry: request.expiry.map { expiry(afterMilliseconds: $0, from: now) })
             change.removesExpiry = request.expiry == nil && expires != nil
             return change
         }
         let size = own.size ?? UInt32(Limits.appendedPayloads)
-        // A submission for an earlier window, from a node with a slow clock, joins this window to preserve the order.
+        // Also accept a submission for an earlier time window, which comes from a node with a slow clock, so that the
+        // submission order is preserved.
         guard own.count < size, wanted.window <= own.window else { return nil }
         let element = Array(request.payload.dropFirst().dropLast())
         guard spec.payload.count + element.count < Limits.payloadBytes else {
             return immediateStart.map { Amendment(start: $0) }
         }
         var change = Amendment(payload: .appended(element), start: own.count + 1 >= size ? immediateStart : nil)
-        // No payload may expire early, so the batch has the latest expiry.
+        // The merged task takes the latest expiry of its submissions, so that no payload expires early.
         if let expires {
-            change.expiry = request.expiry.map { expiry(after: $0, at: now) }.flatMap { $0.at > expires ? $0 : nil }
+            change.expiry = request.expiry.map { expiry(afterMilliseconds: $0, from: now) }.flatMap {
+                $0.at > expires ? $0 : nil
+            }
             change.removesExpiry = request.expiry == nil
         }
         return change
@@ -141,13 +152,14 @@ extension Acceptance {
     var periodBinding: KeyBinding? {
         guard case .period(let milliseconds)? = spec.unique?.until, let lane = spec.orderingKey else { return nil }
         return KeyBinding(
-            name: Uniqueness.uniqueHolderKey(ofLane: lane), body: BodyDigest(high: 0, low: 0), task: id,
+            name: Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane), body: BodyDigest(high: 0, low: 0),
+            task: id,
             expiresAt: enqueuedAt + .milliseconds(Int64(clamping: milliseconds)))
     }
 }
 
 extension Limits {
-    /// How long a merged request without an idempotency key is recognized as a repeat. This is much longer than a node
-    /// keeps resending the request.
+    /// How long a ledger remembers a submission without an idempotency key that was merged into another task, so that a
+    /// resend is not merged twice. Nodes stop resending long before this time.
     static let coalescedRequestRetention = Duration.seconds(30)
 }

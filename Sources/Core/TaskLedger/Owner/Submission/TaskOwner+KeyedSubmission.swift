@@ -1,20 +1,21 @@
 public import ApusPrimitives
 
-/// The result of submitting a task with a key to the key's home.
+/// The result of submitting a task that has an idempotency or ordering key to the node that is responsible for the key.
 public enum KeyedDecision: Hashable, Sendable {
     case accepted(TaskID)
-    /// The key is bound to this task, which was accepted earlier for the same request.
+    /// The submission repeats an earlier one with the same key and body. The ID is that of the task accepted earlier.
     case repeated(TaskID)
-    /// The key is bound to this task, which was accepted for a different request.
+    /// The key was already used for a submission with a different body. The ID is that of the task accepted earlier.
     case conflict(TaskID)
-    /// The task has no idempotency key and was sent to this ledger before. The ledger cannot determine whether it
-    /// accepted and then evicted the task.
+    /// The task has no idempotency key and may have been sent to this ledger before. The ledger cannot determine
+    /// whether it already accepted and evicted the task.
     case unknown(TaskID)
-    /// The task was rejected, because its queue is full on the home node.
+    /// The task was rejected, because its queue is full on the node that is responsible for the task's key.
     case queueFull(TaskID)
     /// The task was rejected, because its start deadline has already passed.
     case late(TaskID)
-    /// The submission was merged into this task, which has the same unique key.
+    /// The submission was merged into an existing task with the same deduplication key. The ID is that of the existing
+    /// task.
     case coalesced(TaskID)
 
     public var task: TaskID {
@@ -28,9 +29,10 @@ public enum KeyedDecision: Hashable, Sendable {
 
 /// The reason why a whole batch of tasks with keys was rejected.
 public enum KeyedRejection: Error, Hashable, Sendable {
-    /// This node is not, or no longer, the home of all the keys. The caller should look up the home again.
+    /// This node is not responsible for all of the batch's keys. The caller should look up the responsible node (the
+    /// keys' home) again.
     case notHome
-    /// The keys are moving to another home. The caller should retry shortly.
+    /// The keys are being handed over to another ledger. The caller should retry shortly.
     case moving
     /// The node has no capacity for more tasks.
     case full
@@ -56,17 +58,18 @@ public enum KeyedRejection: Error, Hashable, Sendable {
 ///
 /// A response is sent only when all earlier entries are committed, including the binding that it reports.
 extension TaskOwner {
-    /// Decides about all tasks of a batch, or rejects the whole batch if there is no capacity for its new tasks.
+    /// Submits a batch of tasks with keys, and returns a decision for each task. Throws, and accepts no task, if there
+    /// is no capacity for the batch's new tasks.
     ///
     /// If the first spec is a workflow, the others are its steps, and the result is a single decision.
     ///
     /// - Parameters:
-    ///   - ids: The IDs for the accepted tasks. An ID that the ledger knows was accepted before, but the caller did not
-    ///     get the response.
+    ///   - ids: The ID for each task. If the ledger already knows an ID, the task is treated as a repeated submission.
     ///   - isResend: For each task, whether it may have been sent before.
-    ///   - request: The effect `accepted(request)` follows once the decisions are committed.
+    ///   - requestID: Identifies the `accepted` effect that is emitted once the decisions are committed.
     public mutating func submit(
-        _ specs: [TaskSpec], ids: [TaskID], isResend: [Bool], home ledger: LedgerID, request: UInt64, at now: Instant
+        _ specs: [TaskSpec], ids: [TaskID], isResend: [Bool], homeLedger ledger: LedgerID, requestID: UInt64,
+        at now: Instant
     ) throws(KeyedRejection) -> [KeyedDecision] {
         guard let index = ledgerIndex(of: ledger) else { throw .notHome }
         let isWorkflow = specs.first?.isWorkflow == true
@@ -75,32 +78,38 @@ extension TaskOwner {
             if ledgers[index].shards.isFrozen(shard) { throw .moving }
         }
         if isWorkflow {
-            let decision = try decideWorkflowSubmission(specs, ids, in: index, at: now)
-            ledgers[index].primary.whenCommitted(.accepted(request: request))
+            let decision = try decideWorkflowSubmission(specs, ids: ids, inLedgerAt: index, at: now)
+            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
             return [decision]
         }
-        // Known tasks need no capacity, but looking them up is worthwhile only if the whole batch does not fit.
-        if capacityRejection(for: specs, in: index, at: now) != nil {
-            let new = zip(specs, ids).filter { ledgers[index].duplicateSubmissionDecision($0, $1, at: now) == nil }.map(
+        // Repeated submissions need no capacity. Looking them up takes time, so do that only if the whole batch does
+        // not fit.
+        if capacityRejection(for: specs, inLedgerAt: index, at: now) != nil {
+            let new = zip(specs, ids).filter {
+                ledgers[index].duplicateSubmissionDecision(for: $0, id: $1, at: now) == nil
+            }.map(
                 \.0
             )
-            .filter { !ledgers[index].hasSignal($0, at: now) }
-            if !new.isEmpty, let shortage = capacityRejection(for: new, in: index, at: now) { throw shortage }
+            .filter { !ledgers[index].hasTaskForSignal($0, at: now) }
+            if !new.isEmpty, let shortage = capacityRejection(for: new, inLedgerAt: index, at: now) { throw shortage }
         }
         var decisions: [KeyedDecision] = []
         decisions.reserveCapacity(specs.count)
         for (position, spec) in specs.enumerated() {
-            decisions.append(decideSubmission(spec, ids[position], isResend: isResend[position], in: index, at: now))
+            decisions.append(
+                decideSubmission(spec, id: ids[position], isResend: isResend[position], inLedgerAt: index, at: now))
         }
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return decisions
     }
 
     private mutating func decideSubmission(
-        _ spec: TaskSpec, _ id: TaskID, isResend: Bool, in index: Int, at now: Instant
+        _ spec: TaskSpec, id: TaskID, isResend: Bool, inLedgerAt index: Int, at now: Instant
     ) -> KeyedDecision {
-        if let decision = ledgers[index].duplicateSubmissionDecision(spec, id, at: now) { return decision }
-        if spec.expiry != 0, let task = coalesceByUniqueKey(spec, id, in: index, at: now) { return .coalesced(task) }
+        if let decision = ledgers[index].duplicateSubmissionDecision(for: spec, id: id, at: now) { return decision }
+        if spec.expiry != 0, let task = coalesceByUniqueKey(spec, submissionID: id, inLedgerAt: index, at: now) {
+            return .coalesced(task)
+        }
         // Check only resent tasks: a new ID may look old because the node that generated it has a slow clock.
         if isResend, spec.idempotency == nil, ledgers[index].primary.state.evictions.mayContain(id) {
             return .unknown(id)
@@ -108,23 +117,27 @@ extension TaskOwner {
         guard spec.expiry != 0 else { return .late(id) }
         guard prefixLengthWithinQueueLimits(of: [spec]) == 1 else { return .queueFull(id) }
         let acceptance = Acceptance(id: id, spec: spec, at: now)
-        appendEvent(.accepted(acceptance), in: index)
-        // The binding of a cancelled task may expire later than the new binding, and would then take precedence.
+        appendEvent(.accepted(acceptance), inLedgerAt: index)
+        // If a cancelled task's binding of the same key expires later, that binding has taken precedence over the new
+        // one, so replace it explicitly.
         if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != id {
             ledgers[index].rebindKey(period.name, to: id, until: period.expiresAt)
         }
-        meters.recordArrival(in: spec.queue, at: now)
+        meters.recordArrival(inQueue: spec.queue, at: now)
         return .accepted(id)
     }
 
-    /// Decides about a workflow and its steps as a unit. The workflow's key covers all of them.
+    /// Accepts or rejects a workflow together with all its steps. Only the workflow's own key is checked for
+    /// duplicates.
     private mutating func decideWorkflowSubmission(
-        _ specs: [TaskSpec], _ ids: [TaskID], in index: Int, at now: Instant
+        _ specs: [TaskSpec], ids: [TaskID], inLedgerAt index: Int, at now: Instant
     ) throws(KeyedRejection) -> KeyedDecision {
-        if let decision = ledgers[index].duplicateSubmissionDecision(specs[0], ids[0], at: now) { return decision }
-        if let shortage = capacityRejection(for: specs, in: index, at: now) { throw shortage }
+        if let decision = ledgers[index].duplicateSubmissionDecision(for: specs[0], id: ids[0], at: now) {
+            return decision
+        }
+        if let shortage = capacityRejection(for: specs, inLedgerAt: index, at: now) { throw shortage }
         guard firstQueueWithoutCapacity(for: specs) == nil else { return .queueFull(ids[0]) }
-        acceptAtomically(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
+        acceptAtomically(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, inLedgerAt: index)
         meters.recordArrivals(specs, at: now)
         return .accepted(ids[0])
     }
@@ -133,21 +146,27 @@ extension TaskOwner {
     ///
     /// - Parameter keys: The idempotency keys to bind. Nil means the keys of `specs`.
     mutating func capacityRejection(
-        for specs: [TaskSpec], keys: [KeyName]? = nil, in index: Int, at now: Instant
+        for specs: [TaskSpec], keys: [KeyName]? = nil, inLedgerAt index: Int, at now: Instant
     ) -> KeyedRejection? {
-        guard countWithinCapacity(specs) == specs.count, !ledgers[index].primary.isCongested else { return .full }
-        // A task with a unique key may also bind that key, or a marker in its lane.
-        let unique = specs.compactMap { $0.unique == nil ? nil : $0.orderingKey.map(Uniqueness.uniqueHolderKey) }
+        guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
+            return .full
+        }
+        // Also count the binding that a task with a deduplication key may create: either that key itself, or a record
+        // of a merged submission.
+        let unique = specs.compactMap {
+            $0.unique == nil ? nil : $0.orderingKey.map(Uniqueness.uniqueKeyHolderBindingName)
+        }
         let bytes = ((keys ?? specs.compactMap(\.keyName)) + unique).reduce(0) {
             $0 + KeyBindings.estimatedBytes(of: PackedKeyName($1))
         }
         func keysFitCapacity() -> Bool { ledgers[index].primary.state.keys.cost + bytes <= settings.maxKeyBytes }
         guard bytes > 0, !keysFitCapacity() else { return nil }
-        ledgers[index].primary.pruneKeys(at: now, upTo: max(specs.count, settings.tasksPerStep))
+        ledgers[index].primary.pruneExpiredKeys(at: now, limit: max(specs.count, settings.tasksPerStep))
         return keysFitCapacity() ? nil : .keysFull
     }
 
-    /// Returns the seconds after which a ledger may have capacity for another key: 1...`Limits.retryAfterSeconds`.
+    /// Returns the estimated number of seconds until the ledger has capacity for another idempotency key, from 1 to
+    /// `Limits.retryAfterSeconds`.
     public func secondsUntilKeyCapacity(in ledger: LedgerID, at now: Instant) -> Int {
         let next = ledgerIndex(of: ledger).flatMap { ledgers[$0].primary.state.keys.nextPruneTime } ?? now
         return Int(min(max((next - now).secondsValue.rounded(.up), 1), Double(Limits.retryAfterSeconds)))

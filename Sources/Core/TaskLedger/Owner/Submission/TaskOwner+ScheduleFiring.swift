@@ -45,22 +45,22 @@ extension TaskSpec {
         return Int64(parts[1]).map { (version, $0) }
     }
 
-    /// Returns the spec of the task for a firing, using this spec as the template.
+    /// Returns the spec of the task that a schedule firing creates, using this spec as the template.
     ///
-    /// - Parameter delay: Milliseconds after which the task may start.
-    public func makeSpec(forFiring firing: Firing, delay: UInt64) -> TaskSpec {
+    /// - Parameter delayMilliseconds: The time after which the task may start.
+    public func makeSpec(forFiring firing: Firing, delayMilliseconds: UInt64) -> TaskSpec {
         var spec = self
-        spec.orderingKey = Self.scheduleOrderingKey(for: firing.schedule)
+        spec.orderingKey = Self.scheduleOrderingKey(forSchedule: firing.schedule)
         spec.idempotency = Idempotency(
             key: "\(Self.reservedKeyPrefix)\(firing.version)/\(firing.time.milliseconds)", body: .fired,
             window: Limits.firingKeyMilliseconds)
-        spec.delay = delay
-        spec.expiry = expiry.map { min($0 + delay, Limits.horizonMilliseconds) }
+        spec.delay = delayMilliseconds
+        spec.expiry = expiry.map { min($0 + delayMilliseconds, Limits.horizonMilliseconds) }
         return spec
     }
 
     /// Returns the ordering key of a schedule's tasks.
-    public static func scheduleOrderingKey(for schedule: String) -> String { scheduleKeyPrefix + schedule }
+    public static func scheduleOrderingKey(forSchedule schedule: String) -> String { scheduleKeyPrefix + schedule }
 
     /// Returns whether a key is reserved for internal use, so that clients may not submit it.
     public static func isReserved(key: String) -> Bool { key.hasPrefix(reservedKeyPrefix) }
@@ -68,23 +68,26 @@ extension TaskSpec {
     static let reservedKeyPrefix = "\u{0}"
     private static let scheduleKeyPrefix = reservedKeyPrefix + "schedule/"
 
-    /// Returns the marker that accompanies a firing's binding, or nil if the binding is not a firing key.
-    static func firingMarker(for binding: KeyBinding) -> KeyBinding? {
+    /// Returns the long-lived binding that records a firing's time as its schedule's latest (the firing marker).
+    /// Returns nil if `binding` is not the idempotency key of a schedule firing.
+    static func lastFiringTimeBinding(for binding: KeyBinding) -> KeyBinding? {
         guard let lane = binding.name.orderingKey, lane.hasPrefix(scheduleKeyPrefix),
             let (version, time) = parseFiringKey(binding.name.key), let time
         else { return nil }
         return KeyBinding(
-            name: firingMarkerName(of: version, in: lane), body: BodyDigest(high: UInt64(bitPattern: time), low: 0),
+            name: lastFiringTimeKey(scheduleVersion: version, orderingKey: lane),
+            body: BodyDigest(high: UInt64(bitPattern: time), low: 0),
             task: binding.task, expiresAt: binding.expiresAt + Limits.firingMarkerRetention)
     }
 
-    static func firingMarkerName(of version: UInt64, in lane: String) -> KeyName {
+    static func lastFiringTimeKey(scheduleVersion version: UInt64, orderingKey lane: String) -> KeyName {
         KeyName(key: "\(reservedKeyPrefix)\(version)", orderingKey: lane)
     }
 }
 
 extension KeyBinding {
-    /// The time up to which the firings of a schedule version are decided. Nil if this binding is not a firing marker.
+    /// The time of the last handled firing of a schedule version, if this is the reserved binding that records that
+    /// time. Nil for any other binding.
     var lastFiringTime: Timestamp? {
         guard name.orderingKey != nil, name.key.hasPrefix(TaskSpec.reservedKeyPrefix),
             !name.key.utf8.contains(UInt8(ascii: "/"))
@@ -94,16 +97,17 @@ extension KeyBinding {
 }
 
 extension BodyDigest {
-    /// The body of a firing key whose task was accepted.
+    /// The body stored with a schedule firing's idempotency key if the firing created a task.
     static let fired = BodyDigest(high: 0, low: 1)
-    /// The body of a skipped firing's key, which is bound to the unfinished task that caused the skip.
+    /// The body stored with a schedule firing's idempotency key if the firing was skipped. The key is then bound to the
+    /// unfinished task that caused the skip.
     static let skipped = BodyDigest(high: 0, low: 2)
 }
 
 /// The result of submitting a schedule firing.
 public enum FiringDecision: Hashable, Sendable {
     case decided(FiringRecord.Outcome)
-    /// The firing was not decided, because the task's queue is full on the home node.
+    /// The firing created no task and must be retried, because the task's queue is full on this node.
     case queueFull
 }
 
@@ -118,19 +122,21 @@ public enum FiringDecision: Hashable, Sendable {
 ///
 /// If the primary dies between the two steps of `replace`, the next primary finds the key free and fires.
 extension TaskOwner {
-    /// Returns the time up to which the firings of a schedule version are decided, or nil if none is known.
-    public func lastFiring(of schedule: String, version: UInt64, in ledger: LedgerID) -> Timestamp? {
-        ledgerIndex(of: ledger).flatMap { ledgers[$0].lastFiring(of: schedule, version: version) }
+    /// Returns the time of the last firing of this schedule version that was fired or skipped, or nil if none is known.
+    public func lastFiring(ofSchedule schedule: String, version: UInt64, in ledger: LedgerID) -> Timestamp? {
+        ledgerIndex(of: ledger).flatMap { ledgers[$0].lastFiring(ofSchedule: schedule, version: version) }
     }
 
-    /// Decides a firing according to the schedule's overlap policy.
+    /// Creates the task for a schedule firing, or skips the firing, according to the schedule's overlap policy.
     ///
     /// - Parameters:
-    ///   - spec: The firing's task, from `task(of:delay:)`.
-    ///   - id: The ID for the task, if it is accepted.
-    ///   - request: The effect `accepted(request)` follows once the decision is committed, except for `queueFull`.
-    public mutating func fire(
-        _ spec: TaskSpec, id: TaskID, overlap: OverlapPolicy, home ledger: LedgerID, request: UInt64, at now: Instant,
+    ///   - spec: The firing's task, from `makeSpec(forFiring:delayMilliseconds:)`.
+    ///   - taskID: The ID for the task, if it is accepted.
+    ///   - requestID: Identifies the `accepted` effect that is emitted once the decision is committed. No effect is
+    ///     emitted if the result is `queueFull`.
+    public mutating func fireSchedule(
+        taskSpec spec: TaskSpec, taskID: TaskID, overlapPolicy: OverlapPolicy, homeLedger ledger: LedgerID,
+        requestID: UInt64, at now: Instant,
         timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) throws(KeyedRejection) -> FiringDecision {
         guard let name = spec.keyName, let lane = spec.orderingKey, let index = ledgerIndex(of: ledger),
@@ -138,59 +144,66 @@ extension TaskOwner {
         else { throw .notHome }
         guard !ledgers[index].shards.isFrozen(name.shard) else { throw .moving }
         if let bound = ledgers[index].activeBinding(named: name, at: now) {
-            ledgers[index].primary.whenCommitted(.accepted(request: request))
+            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
             return .decided(bound.body == .fired ? .fired(bound.task) : .skipped(bound.task))
         }
         let unfinished = ledgers[index].primary.state.taskIDs(withOrderingKey: lane)
-        let decision = overlap.decision(isPreviousUnfinished: !unfinished.isEmpty)
-        if let shortage = capacityRejection(for: decision == .skip ? [] : [spec], keys: [name], in: index, at: now) {
+        let decision = overlapPolicy.decision(isPreviousUnfinished: !unfinished.isEmpty)
+        if let shortage = capacityRejection(
+            for: decision == .skip ? [] : [spec], keys: [name], inLedgerAt: index, at: now)
+        {
             throw shortage
         }
         if decision == .skip, let first = unfinished.first {
             let window = Duration.milliseconds(Int64(clamping: spec.idempotency?.window ?? 0))
             appendEvent(
-                .keysBound([KeyBinding(name: name, body: .skipped, task: first, expiresAt: now + window)]), in: index)
-            ledgers[index].primary.whenCommitted(.accepted(request: request))
+                .keysBound([KeyBinding(name: name, body: .skipped, task: first, expiresAt: now + window)]),
+                inLedgerAt: index)
+            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
             return .decided(.skipped(first))
         }
         guard prefixLengthWithinQueueLimits(of: [spec]) == 1 else { return .queueFull }
         if decision == .cancelAndFire {
             for id in unfinished {
                 guard let record = ledgers[index].primary.state[id] else { continue }
-                _ = cancelOrStop(record, in: index, timestamp: timestamp, into: &effects)
+                _ = cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
             }
         }
-        appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
-        meters.recordArrival(in: spec.queue, at: now)
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
-        return .decided(.fired(id))
+        appendEvent(.accepted(Acceptance(id: taskID, spec: spec, at: now)), inLedgerAt: index)
+        meters.recordArrival(inQueue: spec.queue, at: now)
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
+        return .decided(.fired(taskID))
     }
 
     // MARK: Backup schedules
 
     /// Returns the recorded outcomes of a backup schedule, or nil if there are none.
     ///
-    /// - Parameter created: When the schedule was created. Older outcomes belong to a deleted schedule of the same
-    ///   name.
-    public func backupOutcomes(of schedule: String, created: Timestamp, in ledger: LedgerID) -> BackupOutcomes? {
-        ledgerIndex(of: ledger).flatMap { ledgers[$0].backupOutcomes(of: schedule, created: created) }
+    /// - Parameter createdAt: When the schedule was created. Older outcomes are ignored, because they belong to a
+    ///   deleted schedule of the same name.
+    public func backupOutcomes(ofSchedule schedule: String, createdAt: Timestamp, in ledger: LedgerID)
+        -> BackupOutcomes?
+    {
+        ledgerIndex(of: ledger).flatMap { ledgers[$0].backupOutcomes(ofSchedule: schedule, createdAt: createdAt) }
     }
 
     /// Records the outcome of a schedule's backup task.
     ///
     /// - Returns: Whether the outcome was new and was recorded.
-    public mutating func recordBackupOutcome(
-        _ task: TaskRecord, of schedule: String, created: Timestamp, in ledger: LedgerID, at now: Instant
+    public mutating func recordBackupOutcomeIfNew(
+        of task: TaskRecord, schedule: String, scheduleCreatedAt: Timestamp, in ledger: LedgerID, at now: Instant
     ) -> Bool {
         guard let index = ledgerIndex(of: ledger) else { return false }
-        return ledgers[index].recordBackupOutcome(task, of: schedule, created: created, at: now)
+        return ledgers[index].recordBackupOutcomeIfNew(
+            of: task, schedule: schedule, scheduleCreatedAt: scheduleCreatedAt, at: now)
     }
 }
 
 extension Limits {
-    /// Milliseconds for which a firing's key is bound. This covers the time in which the firing may still run, plus
-    /// clock skew between homes.
+    /// The lifetime in milliseconds of the idempotency key that prevents a schedule from firing twice for the same
+    /// time. The lifetime covers the period in which the firing may still run, plus clock skew between nodes.
     public static let firingKeyMilliseconds: UInt64 = 660_000
-    /// How much longer a marker is kept than its firing key. A home never considers firings older than this.
+    /// How long a schedule's last firing time is remembered after that firing's idempotency key has expired. Firings
+    /// older than this period are never evaluated.
     static let firingMarkerRetention = Duration.seconds(30 * 86_400)
 }

@@ -4,7 +4,8 @@ public import ApusPrimitives
 public enum OwnerRejection: Error, Hashable, Sendable {
     /// The node has too many tasks or bytes, or too many entries that its replicas have not acknowledged.
     case full
-    /// The queue can accept only this many more tasks on this node.
+    /// The named queue is too full for the submission. `capacity` is the number of tasks that it can still accept on
+    /// this node.
     case queueFull(String, capacity: Int)
     /// This node's disk is full.
     case diskFull
@@ -15,8 +16,8 @@ public enum OwnerRejection: Error, Hashable, Sendable {
 }
 
 extension TaskOwner {
-    /// Accepts all of the tasks into this node's own ledger, or none of them. The effect `accepted(request)` follows
-    /// once they are committed.
+    /// Accepts all of the tasks into this node's own ledger, or none of them, and returns their IDs. An `accepted`
+    /// effect for `requestID` is emitted once the tasks are committed.
     ///
     /// If the first spec is a workflow, the others are its steps. Their IDs must be given, and one entry accepts them
     /// all.
@@ -24,56 +25,64 @@ extension TaskOwner {
     /// Acceptance is idempotent by ID: a task that was accepted before gets the same response again.
     ///
     /// - Parameters:
-    ///   - ids: The IDs chosen by a forwarding node, or nil to generate them here.
-    ///   - microseconds: The wall clock time, used to generate IDs.
-    ///   - hasReservation: Whether `reserveCapacity` was called for these tasks.
+    ///   - given: The IDs chosen by a forwarding node, or nil to generate them here.
+    ///   - microsecondsSinceEpoch: The wall-clock time, used to generate IDs.
+    ///   - hasReservation: Whether `reserveCapacityAndIDs` was called for these tasks.
     public mutating func submit(
-        _ specs: [TaskSpec], ids given: [TaskID]? = nil, request: UInt64, at now: Instant, microseconds: UInt64,
+        _ specs: [TaskSpec], ids given: [TaskID]? = nil, requestID: UInt64, at now: Instant,
+        microsecondsSinceEpoch: UInt64,
         hasReservation: Bool = false
     ) throws(OwnerRejection) -> [TaskID] {
-        if hasReservation { releaseReservation(specs) }
+        if hasReservation { releaseReservedCapacity(for: specs) }
         guard let index = ledgers.firstIndex(where: \.isHome) else { throw .notAnOwner }
-        if !hasReservation { try checkCapacity(for: specs, in: index) }
+        if !hasReservation { try requireCapacity(for: specs, inLedgerAt: index) }
         if let given, specs.first?.isWorkflow == true {
             if ledgers[index].primary.state[given[0]] == nil {
                 acceptAtomically(
-                    zip(given, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
+                    zip(given, specs).map { Acceptance(id: $0, spec: $1, at: now) }, inLedgerAt: index)
                 meters.recordArrivals(specs, at: now)
             }
-            ledgers[index].primary.whenCommitted(.accepted(request: request))
+            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
             return given
         }
         var accepted: [TaskID] = []
         accepted.reserveCapacity(specs.count)
         for (position, spec) in specs.enumerated() {
-            let id = given?[position] ?? ids.next(for: ledgers[index].primary.id, microseconds: microseconds)
+            let id =
+                given?[position]
+                ?? ids.nextID(for: ledgers[index].primary.id, microsecondsSinceEpoch: microsecondsSinceEpoch)
             accepted.append(id)
             guard !ledgers[index].primary.state.contains(id) else { continue }
-            appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
-            meters.recordArrival(in: spec.queue, at: now)
+            appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), inLedgerAt: index)
+            meters.recordArrival(inQueue: spec.queue, at: now)
         }
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return accepted
     }
 
-    private func checkCapacity(for specs: [TaskSpec], in index: Int) throws(OwnerRejection) {
-        guard countWithinCapacity(specs) == specs.count, !ledgers[index].primary.isCongested else { throw .full }
+    private func requireCapacity(for specs: [TaskSpec], inLedgerAt index: Int) throws(OwnerRejection) {
+        guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
+            throw .full
+        }
         if let full = firstQueueWithoutCapacity(for: specs) { throw .queueFull(full.queue, capacity: full.capacity) }
     }
 
-    /// Reserves capacity for a batch that is too large for one step and is submitted in parts. The caller must pass any
-    /// tasks that it does not submit to `releaseReservation`.
+    /// Reserves capacity for a large batch that will be submitted in parts. The caller must pass any tasks that it does
+    /// not submit to `releaseReservedCapacity`.
     ///
     /// - Returns: The IDs under which to submit the tasks.
-    public mutating func reserveCapacity(_ specs: [TaskSpec], microseconds: UInt64) throws(OwnerRejection) -> [TaskID] {
+    public mutating func reserveCapacityAndIDs(for specs: [TaskSpec], microsecondsSinceEpoch: UInt64)
+        throws(OwnerRejection) -> [TaskID]
+    {
         guard let index = ledgers.firstIndex(where: \.isHome) else { throw .notAnOwner }
-        try checkCapacity(for: specs, in: index)
+        try requireCapacity(for: specs, inLedgerAt: index)
         reservedCapacity.count += specs.count
         reservedCapacity.cost += specs.reduce(0) { $0 + $1.capacityCost }
-        return makeIDs(for: ledgers[index].primary.id, count: specs.count, microseconds: microseconds)
+        return makeTaskIDs(
+            for: ledgers[index].primary.id, count: specs.count, microsecondsSinceEpoch: microsecondsSinceEpoch)
     }
 
-    public mutating func releaseReservation(_ specs: some Sequence<TaskSpec>) {
+    public mutating func releaseReservedCapacity(for specs: some Sequence<TaskSpec>) {
         for spec in specs {
             reservedCapacity.count -= 1
             reservedCapacity.cost -= spec.capacityCost
@@ -81,12 +90,13 @@ extension TaskOwner {
         invariant(reservedCapacity.count >= 0, "only reserved capacity is released")
     }
 
-    /// The ledger into which this node accepts tasks.
+    /// The ledger into which this node accepts new tasks, or nil if the current view gives this node no ledger of its
+    /// own.
     public var home: LedgerID? { ledgers.firstIndex(where: \.isHome).map { ledgers[$0].primary.id } }
 
     /// Generates IDs for tasks that the given ledger will accept, which may be on another node.
-    public mutating func makeIDs(for ledger: LedgerID, count: Int, microseconds: UInt64) -> [TaskID] {
-        (0..<count).map { _ in ids.next(for: ledger, microseconds: microseconds) }
+    public mutating func makeTaskIDs(for ledger: LedgerID, count: Int, microsecondsSinceEpoch: UInt64) -> [TaskID] {
+        (0..<count).map { _ in ids.nextID(for: ledger, microsecondsSinceEpoch: microsecondsSinceEpoch) }
     }
 
     /// Returns the nodes that hold replicas of one of this node's ledgers, starting with this node.
@@ -95,6 +105,7 @@ extension TaskOwner {
         return [me.name] + ledgers[index].primary.backups.map(\.name)
     }
 
-    /// Returns the nodes that hold replicas of this node's home ledger, or an empty array if it has none.
+    /// Returns the nodes that hold replicas of the ledger into which this node accepts new tasks. Empty if this node
+    /// has no such ledger.
     public func homeLedgerReplicaNodes() -> [NodeName] { home.map { replicaNodes(of: $0) } ?? [] }
 }

@@ -17,12 +17,13 @@ public enum ExternalCompletion: Hashable, Sendable {
 /// - A signal is such a task with a deduplication key. Its value binds the key for as long as the result is kept. The
 ///   key is bound before the value is written, so every value has its key.
 extension TaskOwner {
-    private func externalCompletionRejection(token: FencingToken, for record: TaskRecord, in index: Int)
+    private func externalCompletionRejection(token: FencingToken, for record: TaskRecord, inLedgerAt index: Int)
         -> TaskChangeDecision?
     {
         guard record.spec.isExternalWait else { return .notExternallyCompletable }
         guard !record.status.isFinal else { return .ended }
-        // A step's end time must follow all earlier ones in its workflow, which are known only after the recovery scan.
+        // A workflow step must get a later end time than the steps that finished before it. After a failover, those
+        // times are known only once the recovery scan is complete.
         guard token.run == record.run, !ledgers[index].recovery.isScanning || record.spec.workflow == nil else {
             return .unsettled
         }
@@ -31,26 +32,32 @@ extension TaskOwner {
     }
 
     mutating func completeExternally(
-        _ completion: ExternalCompletion, under token: FencingToken, for record: TaskRecord, in index: Int,
+        _ completion: ExternalCompletion, token: FencingToken, for record: TaskRecord, inLedgerAt index: Int,
         at now: Instant,
-        _ timestamp: Timestamp
+        timestamp: Timestamp
     ) -> TaskChangeDecision {
-        if let rejection = externalCompletionRejection(token: token, for: record, in: index) { return rejection }
-        let (id, end) = (record.id, ledgers[index].endTime(of: record, timestamp))
+        if let rejection = externalCompletionRejection(token: token, for: record, inLedgerAt: index) {
+            return rejection
+        }
+        let (id, end) = (record.id, ledgers[index].orderedEndTime(of: record, timestamp: timestamp))
         switch completion {
         case .value(let result):
-            guard !record.spec.storesValue || canStore(result, for: record, in: index) else { return .storageFull }
-            ledgers[index].bindSignalKey(record, at: now)
-            self.appendEvent(.completed(id, token, result: result, by: me.name, at: end), in: index, then: .ended(id))
+            guard !record.spec.storesValue || canStore(result, for: record, inLedgerAt: index) else {
+                return .storageFull
+            }
+            ledgers[index].bindSignalKey(of: record, at: now)
+            self.appendEvent(
+                .completed(id, token, result: result, by: me.name, at: end), inLedgerAt: index, afterCommit: .ended(id))
         case .failure(let failure):
-            self.appendEvent(.failed(id, token, failure, by: nil, at: end), in: index, then: .ended(id))
+            self.appendEvent(.failed(id, token, failure, by: nil, at: end), inLedgerAt: index, afterCommit: .ended(id))
         }
         return .done
     }
 
-    /// Returns whether a value fits the storage limits. Signals and files are never evicted, so they are rejected at
-    /// capacity. They leave a quarter of the file quota to the results of tasks.
-    private func canStore(_ value: TaskResult, for record: TaskRecord, in index: Int) -> Bool {
+    /// Returns whether the value of a signal or file fits the storage limits. Such values are never evicted early, so
+    /// new ones are rejected at the limit. They may use three quarters of the file quota, which leaves the rest for
+    /// task results.
+    private func canStore(_ value: TaskResult, for record: TaskRecord, inLedgerAt index: Int) -> Bool {
         let cost = ledgers[index].primary.state.usage.storedValues.cost + record.cost + value.cost
         guard cost <= settings.retention.storedValueBytes else { return false }
         guard value.detached != nil else { return true }

@@ -1,22 +1,22 @@
 public import ApusPrimitives
 
-/// The signals that one run of a task has to look up by name.
+/// A request to resolve the names of the signals that one run of a task waits for.
 public struct SignalLookup: Sendable {
     public let task: TaskID
     let run: UInt32
-    /// The specs to submit in order to get the tasks that currently represent the signals.
+    /// One task spec per signal. Submitting a spec returns the ID of the task that currently represents the signal.
     public let signals: [TaskSpec]
 }
 
 /// An owner's in-memory state about signals. A new owner rebuilds the state from the records.
 struct SignalTracker: Sendable {
-    /// Retried tasks that have to look up their signals.
+    /// Retried tasks that must resolve their signal names to task IDs again.
     fileprivate var unresolved = SortedChunks<TaskID>()  // Bound: one entry per unfinished task.
     fileprivate var isResolving = false
-    /// Signals without a value.
-    fileprivate var open = SortedChunks<TaskID>()  // Bound: signals without a value since the last sweep.
-    /// Signals without a value that a task has waited for since the last sweep.
-    fileprivate var wanted: Set<TaskID> = []  // Bound: the size of `open`.
+    /// The signals that have not received a value yet.
+    fileprivate var open = SortedChunks<TaskID>()  // Bound: one entry per signal that lacked a value since the last expiry scan.
+    /// The signals without a value that some task has waited for since the last scan for abandoned signals.
+    fileprivate var wanted: Set<TaskID> = []  // Bound: at most one entry per element of `open`.
     fileprivate var nextSweep: Instant?
     fileprivate var cursor: TaskID?
 
@@ -37,8 +37,8 @@ struct SignalTracker: Sendable {
 extension TaskOwner {
     public var hasSignalLookups: Bool { !signals.isResolving && !signals.unresolved.isEmpty }
 
-    /// Removes and returns the next batch of lookups. Returns no further batch until this one is passed to
-    /// `finishSignalLookups`.
+    /// Removes and returns the next batch of signal names to resolve. Returns an empty array until the previous batch
+    /// has been passed to `finishSignalLookups`.
     public mutating func takeSignalLookups(at now: Instant) -> [SignalLookup] {
         guard hasSignalLookups else { return [] }
         var lookups: [SignalLookup] = []
@@ -50,38 +50,42 @@ extension TaskOwner {
             let time = record.expires.map { UInt64(clamping: ($0 - now).milliseconds) }
             lookups.append(
                 SignalLookup(
-                    task: id, run: record.run, signals: names.map { .signalTaskSpec(named: $0.name, awaitedFor: time) })
+                    task: id, run: record.run,
+                    signals: names.map { .signalTaskSpec(named: $0.name, waitMilliseconds: time) })
             )
         }
         signals.isResolving = !lookups.isEmpty
         return lookups
     }
 
-    /// Applies the results of a batch of lookups.
+    /// Stores the resolved signal tasks in the tasks that wait for them.
     ///
-    /// - Parameter tasks: For each signal of the batch in order, the task that represents it, or nil if its lookup has
-    ///   to be repeated.
-    public mutating func finishSignalLookups(_ lookups: [SignalLookup], tasks: [TaskID?]) {
+    /// - Parameter resolvedTasks: For each signal of the batch in order, the task that represents the signal, or nil if
+    ///   the lookup has to be repeated.
+    public mutating func finishSignalLookups(_ lookups: [SignalLookup], resolvedTasks: [TaskID?]) {
         signals.isResolving = false
-        var tasks = tasks[...]
+        var tasks = resolvedTasks[...]
         for lookup in lookups {
             let found = zip(lookup.signals, tasks).compactMap { signal, task in
                 task.map { SignalParent(name: signal.unique?.key ?? "", task: $0) }
             }
             tasks = tasks.dropFirst(lookup.signals.count)
-            guard let (index, record) = ledgers.findTask(lookup.task, { $0 }), !record.unresolvedSignals.isEmpty else {
+            guard let (index, record) = ledgers.findTask(lookup.task, extracting: { $0 }),
+                !record.unresolvedSignals.isEmpty
+            else {
                 continue
             }
             if record.run == lookup.run, found.count == lookup.signals.count {
                 var change = Amendment()
                 change.signalParents = found
-                amendTask(record.id, change, in: index)
+                amendTask(record.id, change, inLedgerAt: index)
             }
-            if let record = task(lookup.task), record.status == .blocked { trackBlockedTask(record, in: index) }
+            if let record = task(lookup.task), record.status == .blocked { trackBlockedTask(record, inLedgerAt: index) }
         }
     }
 
-    /// Records that a task waits for `id`. If `id` is a signal, the next sweep does not expire it.
+    /// Records that some task waits for the task `id`. If `id` is a signal without a value, the next scan for abandoned
+    /// signals does not expire it.
     public mutating func markSignalAwaited(_ id: TaskID) {
         if signals.open.position(of: id) != nil { signals.wanted.insert(id) }
     }
@@ -102,9 +106,9 @@ extension TaskOwner {
             }
             signals.cursor = id
             let isWanted = signals.wanted.remove(id) != nil || parents.isAwaited(id)
-            if let (index, signal) = ledgers.findTask(id, { $0 }), !signal.status.isFinal {
+            if let (index, signal) = ledgers.findTask(id, extracting: { $0 }), !signal.status.isFinal {
                 if isWanted { continue }
-                cancelOrExpire(signal, as: .expired, in: index, timestamp)
+                cancelOrExpire(signal, as: .expired, inLedgerAt: index, timestamp: timestamp)
             }
             signals.open.remove(id)
         }

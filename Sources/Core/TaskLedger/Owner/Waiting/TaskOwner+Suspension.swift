@@ -5,7 +5,7 @@ public struct Awaited: Hashable, Sendable {
     /// The awaited task. For a signal, this is the task that represents it, once a node has resolved the name.
     public var id: TaskID
     public var signal: String?
-    /// The outcome, or nil if the task has not finished or had not when the wait ended.
+    /// The awaited task's outcome. Nil if that task is unfinished, or was unfinished when the wait ended.
     public var outcome: ParentOutcome?
     /// Whether the wait is still in progress.
     public var isOpen: Bool
@@ -18,7 +18,7 @@ public struct Awaited: Hashable, Sendable {
     }
 
     /// Returns whether both values refer to the same task or signal, so that the later wait replaces the earlier one.
-    func hasSameTarget(_ other: Awaited) -> Bool {
+    func hasSameTarget(as other: Awaited) -> Bool {
         id == other.id || signal != nil && signal == other.signal
     }
 
@@ -27,11 +27,13 @@ public struct Awaited: Hashable, Sendable {
 
 /// An attempt's request to suspend its task until a delay has passed or other tasks or signals have finished.
 public struct Suspension: Hashable, Sendable {
-    /// Milliseconds after which the next attempt starts in any case. Nil means one year.
+    /// The maximum wait in milliseconds, after which the next attempt starts even if the awaited tasks are unfinished.
+    /// Nil means one year.
     public var delay: UInt64?
     /// The tasks and signals to wait for, at most `Limits.awaited`.
     public var awaited: [Awaited]
-    /// Whether the wait ends as soon as any one of them finishes.
+    /// Whether the wait ends as soon as any one of the awaited tasks or signals finishes. If false, all of them must
+    /// finish.
     public var isAny: Bool
     /// JSON for the next attempt. Empty clears the checkpoint, and nil leaves it unchanged.
     public var checkpoint: [UInt8]?
@@ -77,34 +79,41 @@ public struct Suspension: Hashable, Sendable {
 /// toward the poison limit. Each later attempt of the run receives all awaited tasks and their outcomes.
 extension TaskOwner {
     mutating func suspend(
-        _ record: TaskRecord, _ lease: Lease, _ suspension: Suspension, by executor: NodeName, in index: Int,
+        _ record: TaskRecord, lease: Lease, suspension: Suspension, by executor: NodeName, inLedgerAt index: Int,
         at now: Instant, timestamp: Timestamp
     ) {
         guard !record.isCancelRequested else {
-            return interruptAttempt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+            return interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
         }
         if let reason = record.rejectionReason(for: suspension) {
             let failure = TaskFailure(type: "cannot_wait", message: reason, isRetryable: false)
-            return failAttempt(record, lease, failure, by: executor, in: index, at: now, timestamp: timestamp)
+            return failAttempt(
+                of: record, lease: lease, failure: failure, by: executor, inLedgerAt: index, at: now,
+                timestamp: timestamp)
         }
         let due = now + .milliseconds(Int64(suspension.delay ?? Limits.horizonMilliseconds))
-        self.appendEvent(.suspended(record.id, lease.token, suspension, due: due, at: timestamp), in: index)
+        self.appendEvent(.suspended(record.id, lease.token, suspension, due: due, at: timestamp), inLedgerAt: index)
     }
 
     /// Starts tracking the parents, signals and deadlines of a blocked task.
-    mutating func trackBlockedTask(_ record: TaskRecord, in index: Int) {
+    mutating func trackBlockedTask(_ record: TaskRecord, inLedgerAt index: Int) {
         parents.addBlockedTask(record)
         signals.trackBlockedTask(record)
         if let end = record.waitDeadline { ledgers[index].setTimer(at: end, for: record.id) }
         if record.needsExpiryTime { ledgers[index].setTimer(at: record.enqueuedAt, for: record.id) }
     }
 
-    /// Handles a blocked task's timer: records the task's expiry time, or releases the task if its wait has timed out.
-    mutating func handleBlockedTaskTimer(_ record: TaskRecord, in index: Int, at now: Instant, timestamp: Timestamp) {
+    /// Handles a blocked task's timer. Sets the task's expiry time if that is still missing, or unblocks the task if
+    /// its wait has timed out.
+    mutating func handleBlockedTaskTimer(
+        _ record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
+    ) {
         if record.needsExpiryTime, let expiry = record.spec.expiry {
-            amendTask(record.id, Amendment(expiry: record.expiry(after: expiry, at: now)), in: index)
+            amendTask(
+                record.id, Amendment(expiry: record.expiry(afterMilliseconds: expiry, from: now)), inLedgerAt: index)
         } else if let end = record.waitDeadline, end <= now {
-            self.appendEvent(.released(record.id, at: timestamp), in: index)
+            self.appendEvent(.released(record.id, at: timestamp), inLedgerAt: index)
         }
     }
 }

@@ -23,15 +23,16 @@ struct StepGroup: Sendable {
     }
 
     let name: String
-    private(set) var members = SortedChunks<TaskID>()  // Bound: `Limits.groupedSteps`.
-    private var refs = SortedChunks<Ref>()  // Bound: the size of `members`.
+    private(set) var members = SortedChunks<TaskID>()  // Bound: at most `Limits.groupedSteps` entries.
+    private var refs = SortedChunks<Ref>()  // Bound: one entry per step of the group.
     /// The steps without a committed outcome.
-    private var uncommitted = SortedChunks<TaskID>()  // Bound: the size of `members`.
-    /// The steps that have not started. Every member that has not completed is in exactly one of these four lists.
-    private(set) var waiting = SortedChunks<TaskID>()  // Bound: the size of `members`.
-    private var running = SortedChunks<TaskID>()  // Bound: the size of `members`.
-    private var failed = SortedChunks<TaskID>()  // Bound: the size of `members`.
-    private var cancelled = SortedChunks<TaskID>()  // Bound: the size of `members`.
+    private var uncommitted = SortedChunks<TaskID>()  // Bound: one entry per step of the group.
+    /// The steps that are waiting to start. Every step that has not completed is in exactly one of `waiting`,
+    /// `running`, `failed` and `cancelled`.
+    private(set) var waiting = SortedChunks<TaskID>()  // Bound: one entry per step of the group.
+    private var running = SortedChunks<TaskID>()  // Bound: one entry per step of the group.
+    private var failed = SortedChunks<TaskID>()  // Bound: one entry per step of the group.
+    private var cancelled = SortedChunks<TaskID>()  // Bound: one entry per step of the group.
 
     init(name: String) { self.name = name }
 
@@ -63,8 +64,8 @@ struct StepGroup: Sendable {
 
     func stepID(forRef ref: String) -> TaskID? { refs.position(of: ref).map { refs[$0].id } }
 
-    /// Adds a step, or updates the lists after its status has changed.
-    mutating func updateStep(_ record: TaskRecord) {
+    /// Adds a step to the group, or moves an existing step to the list for its current status.
+    mutating func addOrUpdateStep(_ record: TaskRecord) {
         let id = record.id
         if members.position(of: id) == nil {
             members.insert(id)

@@ -42,38 +42,48 @@ public struct ParentPage: Hashable, Sendable {
 /// A step that finishes writes no entry for its group. The counts exist only in memory, so a new owner recounts the
 /// steps before it decides about a group.
 extension TaskOwner {
-    /// Releases each step whose group has finished, or fails or cancels the step if its group has failed.
-    mutating func resolveGroupJoins(_ steps: [TaskRecord], of root: TaskID, in index: Int, _ timestamp: Timestamp) {
+    /// Unblocks each step that waits for a step group that has finished. If the group has failed, fails or cancels the
+    /// waiting step according to its policy.
+    mutating func releaseOrEndStepsWaitingForGroups(
+        among steps: [TaskRecord], ofWorkflow root: TaskID, inLedgerAt index: Int, timestamp: Timestamp
+    ) {
         let gate = steps.first { $0.spec.isGate && $0.status != .completed }
         for step in steps where step.awaitsGroup && step.dependencyState == .satisfied {
             guard let join = step.spec.join, let name = join.group else { continue }
-            let group = ledgers[index].workflows[root]?.group(name)
-            // A gate that finished unsuccessfully means that the last part never arrives, so no group can complete.
+            let group = ledgers[index].workflows[root]?.group(named: name)
+            // The gate step completes when the client has sent all parts of the workflow. If the gate finished
+            // unsuccessfully, the last part will never arrive, so no group can complete.
             let failedGate = gate.flatMap { $0.status.isFinal ? $0.id : nil }
             let isComplete = group?.isComplete ?? true
             if let failure = failedGate ?? (join.onFailure == .run ? nil : group?.failure) {
-                endJoinStep(step, becauseOf: failure, join.onFailure, in: index, timestamp)
+                failOrCancelJoinStep(
+                    step, becauseOf: failure, policy: join.onFailure, inLedgerAt: index, timestamp: timestamp)
             } else if isComplete, gate == nil {
-                appendEvent(.released(step.id, at: timestamp), in: index)
+                appendEvent(.released(step.id, at: timestamp), inLedgerAt: index)
             }
         }
     }
 
-    private mutating func endJoinStep(
-        _ step: TaskRecord, becauseOf other: TaskID, _ policy: TaskDependencies.FailurePolicy, in index: Int,
-        _ timestamp: Timestamp
+    private mutating func failOrCancelJoinStep(
+        _ step: TaskRecord, becauseOf unsuccessfulTask: TaskID, policy: TaskDependencies.FailurePolicy,
+        inLedgerAt index: Int,
+        timestamp: Timestamp
     ) {
-        guard policy == .fail else { return cancelOrExpire(step, as: .cancelled, in: index, timestamp) }
-        let at = ledgers[index].endTime(of: step, timestamp)
+        guard policy == .fail else {
+            return cancelOrExpire(step, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
+        }
+        let at = ledgers[index].orderedEndTime(of: step, timestamp: timestamp)
         let failure = TaskFailure(
-            type: "dependency_failed", message: "task \(other) in the group that this step depends on did not complete",
+            type: "dependency_failed",
+            message: "task \(unsuccessfulTask) in the group that this step depends on did not complete",
             isRetryable: false)
         let token = FencingToken(run: step.run, term: Term(0), attempt: 0)
-        appendEvent(.failed(step.id, token, failure, by: nil, at: at), in: index, then: .ended(step.id))
+        appendEvent(.failed(step.id, token, failure, by: nil, at: at), inLedgerAt: index, afterCommit: .ended(step.id))
     }
 
-    /// Cancels a batch of group steps that have no lease, and continues with the next batch after the commit.
-    mutating func cancelGroupSteps(of root: TaskID, in index: Int, _ timestamp: Timestamp) {
+    /// Cancels a batch of the workflow's grouped steps that are waiting to start. If more remain, the workflow is
+    /// evaluated again after the commit.
+    mutating func cancelWaitingGroupedSteps(ofWorkflow root: TaskID, inLedgerAt index: Int, timestamp: Timestamp) {
         var remaining = entriesPerStep
         while let id = ledgers[index].workflows[root]?.groups.lazy.compactMap(\.waiting.first).first,
             let step = ledgers[index].primary.state[id]
@@ -83,40 +93,41 @@ extension TaskOwner {
                 return ledgers[index].primary.whenCommitted(.markDirty(root))
             }
             remaining -= 1
-            cancelOrExpire(step, as: .cancelled, in: index, timestamp)
+            cancelOrExpire(step, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
         }
     }
 
-    /// The number of entries that one step writes. Writing an entry costs more than reading a record.
+    /// The maximum number of ledger entries that a long-running operation writes in one turn of the event loop. Lower
+    /// than `tasksPerStep`, because writing an entry costs more than reading a record.
     var entriesPerStep: Int { max(1, settings.tasksPerStep / 4) }
 
-    /// Returns the ID of the group step with each ref. Returns nil if this node does not own the workflow, or has not
-    /// finished the recovery scan.
-    public func groupStepIDs(forRefs refs: [String], inWorkflow root: TaskID) -> [TaskID?]? {
+    /// Returns the task ID of the grouped step with each name in `refs`, or nil for a name that no group has. The whole
+    /// result is nil if this node does not own the workflow, or is still scanning its ledger after a failover.
+    public func idsOfGroupedSteps(withRefs refs: [String], inWorkflow root: TaskID) -> [TaskID?]? {
         guard let index = ledgerIndex(of: root), !ledgers[index].recovery.isScanning else { return nil }
         let groups = ledgers[index].workflows[root]?.groups ?? []
         return refs.map { ref in groups.lazy.compactMap { $0.stepID(forRef: ref) }.first }
     }
 
-    /// Returns a page of the group that a step has waited for. For a callback, returns the steps on which no other step
-    /// depends.
+    /// Returns a page of the steps whose outcomes the task `id` receives. For a step, these are the steps of the group
+    /// that it waited for. For a workflow callback, they are the steps on which no other step depends.
     ///
-    /// - Returns: Nil if this node does not own the task, has not finished the recovery scan, or no longer retains the
-    ///   workflow's steps.
-    public func pagedParents(of id: TaskID, after cursor: TaskID?) -> ParentPage? {
+    /// - Returns: Nil if this node does not own the task, is still scanning its ledger after a failover, or no longer
+    ///   retains the workflow's steps.
+    public func parentPage(of id: TaskID, after cursor: TaskID?) -> ParentPage? {
         guard let index = ledgerIndex(of: id), !ledgers[index].recovery.isScanning,
             let task = ledgers[index].primary.state[id],
             let root = task.spec.workflow.flatMap({ ledgers[index].primary.state[$0.workflow] }),
-            !root.status.isFinal || ledgers[index].isRetainedForRetry(root.id)
+            !root.status.isFinal || ledgers[index].isRetainedForRetry(workflow: root.id)
         else { return nil }
-        let lists = ledgers[index].parentLists(of: task, in: root)
+        let lists = ledgers[index].parentStepIDLists(of: task, inWorkflow: root)
         var page = ParentPage(parents: [], next: nil)
         var budget = Bound.parentPage.budget
         var last = cursor
         while let next = lists.compactMap({ ids in ids.position(after: last).map { ids[$0] } }).min() {
             if let step = ledgers[index].primary.state[next] {
                 let outcome = isVisible(step) ? step.outcome : nil
-                guard budget.reserve(128 + (outcome?.cost ?? 0)) else {
+                guard budget.tryReserve(bytes: 128 + (outcome?.cost ?? 0)) else {
                     page.next = last
                     break
                 }
@@ -129,7 +140,8 @@ extension TaskOwner {
 }
 
 extension TaskSpec {
-    /// The ref of the gate step, which keeps a workflow open for more parts.
+    /// The name (ref) of the gate step, which keeps a workflow from finishing until the client has sent all of its
+    /// steps.
     public static let gateRef = "(more)"
 
     public var isGate: Bool { isExternalWait && workflow?.ref.hasPrefix(Self.gateRef) == true }

@@ -7,9 +7,10 @@ public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
     case unknown
     /// The workflow starts no more steps, because it is failing, is being cancelled or has finished all its steps.
     case closed
-    /// The node has no capacity now, or the workflow is changing: a later request may succeed.
+    /// The steps cannot be added now, because the node has no capacity or the workflow is being recovered or retried. A
+    /// later request may succeed.
     case full
-    /// The workflow already has a step with one of these refs.
+    /// The workflow already has a step with the same name (ref) as one of the new steps.
     case duplicateRef
     /// The workflow would have too many steps or groups.
     case tooLarge
@@ -22,61 +23,72 @@ public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
 /// therefore adds nothing. Steps that a deposed primary accepted but could not commit are not adopted, because their
 /// client got no response and retries.
 extension TaskOwner {
-    /// Adds all of the steps or none. With no steps, only waits for the commit of earlier additions, even if the
-    /// workflow is closed.
+    /// Adds all of the steps to a running workflow, or none of them. If `specs` is empty and `isLastPart` is false,
+    /// only waits for earlier additions to commit, even if the workflow accepts no more steps.
     ///
     /// - Parameters:
-    ///   - isLastPart: Completes the step `(more)` in the same turn, before any of these steps can fail and cancel it.
-    ///   - request: If the result is `done`, the effect `accepted(request)` follows once the steps are committed.
+    ///   - isLastPart: Whether no more steps will follow. If true, the gate step `(more)` is completed at once, before
+    ///     a new step can fail and cancel it.
+    ///   - requestID: If the result is `done`, identifies the `accepted` effect that is emitted once the steps are
+    ///     committed.
     public mutating func extendWorkflow(
-        _ root: TaskID, _ specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false, request: UInt64, at now: Instant,
+        _ workflowID: TaskID, withSteps specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false, requestID: UInt64,
+        at now: Instant,
         timestamp: Timestamp
     ) -> ExtensionDecision {
-        guard let index = ledgerIndex(of: root), let record = ledgers[index].primary.state[root], record.spec.isWorkflow
+        guard let index = ledgerIndex(of: workflowID), let record = ledgers[index].primary.state[workflowID],
+            record.spec.isWorkflow
         else {
             return .unknown
         }
         guard !specs.isEmpty || isLastPart else {
-            ledgers[index].primary.whenCommitted(.accepted(request: request))
+            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
             return .done
         }
-        // After a failover not all refs are known yet, and during a retry not all steps have been restarted.
+        // Reject the request for now. After a failover, the existing step names are not all known yet. During a retry,
+        // the steps have not all been restarted yet.
         guard !ledgers[index].recovery.isScanning, !record.isRestartingSteps else { return .full }
         let members = ledgers[index].ungroupedTasks(ofWorkflow: record)
         let gate =
             isLastPart ? members.first { $0.spec.workflow?.ref == TaskSpec.gateRef && $0.status != .completed } : nil
         guard gate?.status.isFinal != true else { return .closed }
         if !specs.isEmpty {
-            if let rejection = stepAdditionRejection(for: specs, to: record, members, in: index) { return rejection }
+            if let rejection = stepAdditionRejection(
+                for: specs, toWorkflow: record, ungroupedTasks: members, inLedgerAt: index)
+            {
+                return rejection
+            }
             let saga = members.compactMap(\.spec.saga).max { $0.rawValue < $1.rawValue }
             let acceptances = zip(ids, specs).map { id, spec in
                 var spec = spec
                 spec.saga = saga ?? spec.saga
                 return Acceptance(id: id, spec: spec, at: now)
             }
-            acceptAtomically(acceptances, in: index)
+            acceptAtomically(acceptances, inLedgerAt: index)
             // The group that a new step waits for may already have finished.
-            if specs.contains(where: { $0.join != nil }) { dirtyWorkflows.insert(root) }
+            if specs.contains(where: { $0.join != nil }) { dirtyWorkflows.insert(workflowID) }
             meters.recordArrivals(specs, at: now)
         }
         if let gate {
             let token = FencingToken(run: gate.run, term: Term(0), attempt: 1)
-            let end = ledgers[index].endTime(of: gate, timestamp)
+            let end = ledgers[index].orderedEndTime(of: gate, timestamp: timestamp)
             self.appendEvent(
-                .completed(gate.id, token, result: .inline(Array("null".utf8)), by: me.name, at: end), in: index,
-                then: .ended(gate.id))
+                .completed(gate.id, token, result: .inline(Array("null".utf8)), by: me.name, at: end),
+                inLedgerAt: index,
+                afterCommit: .ended(gate.id))
         }
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return .done
     }
 
     private func stepAdditionRejection(
-        for specs: [TaskSpec], to record: TaskRecord, _ members: [TaskRecord], in index: Int
+        for specs: [TaskSpec], toWorkflow record: TaskRecord, ungroupedTasks members: [TaskRecord],
+        inLedgerAt index: Int
     )
         -> ExtensionDecision?
     {
-        let root = record.id
-        let groups = ledgers[index].workflows[root]?.groups ?? []
+        let workflowID = record.id
+        let groups = ledgers[index].workflows[workflowID]?.groups ?? []
         let parts = members.compactMap(\.spec.workflow)
         guard !record.status.isFinal, record.failedBy == nil, !record.isCancelRequested,
             parts.allSatisfy(\.isStep),
@@ -87,7 +99,9 @@ extension TaskOwner {
             Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups,
             members.count + specs.count - grouped.count <= Limits.workflowTasks
         else { return .tooLarge }
-        guard countWithinCapacity(specs) == specs.count, !ledgers[index].primary.isCongested else { return .full }
+        guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
+            return .full
+        }
         let refs = Set(parts.map(\.ref))
         let isFree = { (ref: String) in !refs.contains(ref) && groups.allSatisfy { $0.stepID(forRef: ref) == nil } }
         return specs.allSatisfy { $0.workflow.map { isFree($0.ref) } ?? false } ? nil : .duplicateRef

@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// A replacement payload for a task that is retried.
 public struct NewPayload: Hashable, Sendable {
-    /// The ref of a workflow step, or empty for the retried task itself.
+    /// The name of the workflow step that gets the payload, or empty if the payload is for the retried task itself.
     public var ref: String
     public var payload: [UInt8]
 
@@ -31,7 +31,9 @@ public struct NewPayload: Hashable, Sendable {
 /// The workflow's outcome records its number of steps, and a retry requires that the ledger still has that many.
 /// Because a new owner repeats the scan of phase 2, a step that has failed again in the meantime gets another run.
 extension TaskOwner {
-    private func workflowRetryRejection(for root: TaskRecord, _ payloads: [NewPayload], in index: Int)
+    private func workflowRetryRejection(
+        forWorkflow root: TaskRecord, newPayloads payloads: [NewPayload], inLedgerAt index: Int
+    )
         -> TaskChangeDecision?
     {
         guard !ledgers[index].recovery.isScanning, !root.isRestartingSteps else { return .unsettled }
@@ -41,7 +43,8 @@ extension TaskOwner {
         case .expired: return .ended
         case .cancelled where root.stepCount == 0 || root.spec.startingTask == nil: return .ended
         case .failed, .cancelled:
-            guard ledgers[index].isRetainedForRetry(root.id), root.stepCount == ledgers[index].stepCount(of: root)
+            guard ledgers[index].isRetainedForRetry(workflow: root.id),
+                root.stepCount == ledgers[index].stepCount(ofWorkflow: root)
             else {
                 return .notRetryable
             }
@@ -50,41 +53,53 @@ extension TaskOwner {
         case .blocked, .scheduled, .pending, .processing:
             let hasFailure =
                 members.contains { $0.status.isFinal && $0.status != .completed }
-                || !ledgers[index].groupFailures(of: root.id).isEmpty
+                || !ledgers[index].oneUnsuccessfulStepPerGroup(ofWorkflow: root.id).isEmpty
             guard hasFailure, root.failedBy == nil, !root.isCancelRequested,
                 !members.contains(where: \.spec.isEnqueuedByWorkflow)
             else { return .notEnded }
         }
         guard root.run <= Limits.workflowRetries else { return .notRetryable }
-        guard payloads.allSatisfy({ unsuccessfulStep($0.ref, of: root.id, members, in: index) != nil }) else {
+        guard
+            payloads.allSatisfy({
+                unsuccessfulStep(withRef: $0.ref, ofWorkflow: root.id, ungroupedTasks: members, inLedgerAt: index)
+                    != nil
+            })
+        else {
             return .noSuchFailedStep
         }
         return remainingCapacity > 0 && !ledgers[index].primary.isCongested ? nil : .full
     }
 
-    private func unsuccessfulStep(_ ref: String, of root: TaskID, _ members: [TaskRecord], in index: Int) -> TaskID? {
+    private func unsuccessfulStep(
+        withRef ref: String, ofWorkflow root: TaskID, ungroupedTasks members: [TaskRecord], inLedgerAt index: Int
+    ) -> TaskID? {
         let member = members.first { $0.spec.workflow?.isStep == true && $0.spec.workflow?.ref == ref }?.id
-        guard let id = member ?? groupStepIDs(forRefs: [ref], inWorkflow: root)?.first ?? nil,
+        guard let id = member ?? idsOfGroupedSteps(withRefs: [ref], inWorkflow: root)?.first ?? nil,
             let status = ledgers[index].primary.state.status(of: id), status.isFinal, status != .completed
         else { return nil }
         return id
     }
 
     mutating func retryWorkflow(
-        _ root: TaskRecord, with payloads: [NewPayload], in index: Int, at now: Instant, _ timestamp: Timestamp
+        _ root: TaskRecord, with payloads: [NewPayload], inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
     ) -> TaskChangeDecision {
-        if let rejection = workflowRetryRejection(for: root, payloads, in: index) { return rejection }
+        if let rejection = workflowRetryRejection(forWorkflow: root, newPayloads: payloads, inLedgerAt: index) {
+            return rejection
+        }
         let members = ledgers[index].ungroupedTasks(ofWorkflow: root)
         for new in payloads {
-            guard let id = unsuccessfulStep(new.ref, of: root.id, members, in: index) else { continue }
-            amendTask(id, Amendment(payload: .replaced(new.payload)), in: index)
+            guard
+                let id = unsuccessfulStep(
+                    withRef: new.ref, ofWorkflow: root.id, ungroupedTasks: members, inLedgerAt: index)
+            else { continue }
+            amendTask(id, Amendment(payload: .replaced(new.payload)), inLedgerAt: index)
         }
-        ledgers[index].workflows.clearOutcomeStored(root.id)
+        ledgers[index].workflows.markOutcomeNotStored(ofWorkflow: root.id)
         dirtyWorkflows.insert(root.id)
         if root.status.isFinal {
-            startNewRun(of: root, in: index, at: now, timestamp)
+            startNewRun(of: root, inLedgerAt: index, at: now, timestamp: timestamp)
         } else {
-            appendEvent(.retried(root.id, run: root.run + 1, enqueuedAt: now, at: timestamp), in: index)
+            appendEvent(.retried(root.id, run: root.run + 1, enqueuedAt: now, at: timestamp), inLedgerAt: index)
         }
         return .done
     }
@@ -95,28 +110,30 @@ extension TaskOwner {
             ?? false
     }
 
-    /// Restarts the next batch of steps, and returns whether all steps are handled. If not, the workflow is marked
-    /// dirty again after the commit.
-    mutating func continueWorkflowRetry(_ root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool
+    /// Restarts the next batch of a retried workflow's steps, and returns whether all steps have been handled. If steps
+    /// remain, the workflow is evaluated again after the commit.
+    mutating func tryFinishWorkflowRetry(of root: TaskID, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp)
+        -> Bool
     {
-        guard restartSteps(of: root, in: index, at: now, timestamp) else {
+        guard tryRestartRemainingSteps(ofWorkflow: root, inLedgerAt: index, at: now, timestamp: timestamp) else {
             dirtyWorkflows.remove(root)
-            ledgers[index].deferUntilVisible(.markDirty(root))
+            ledgers[index].deferUntilVisibleToClients(.markDirty(root))
             return false
         }
 
-        appendEvent(.released(root, at: timestamp), in: index)
+        appendEvent(.released(root, at: timestamp), inLedgerAt: index)
         parents.startRescan(at: now)
         return true
     }
 
-    /// Continues the retry of a workflow for one turn.
+    /// Restarts as many of a retried workflow's steps as fit in one turn of the event loop.
     ///
-    /// - Returns: Whether all steps are handled.
-    private mutating func restartSteps(of root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool
-    {
+    /// - Returns: Whether all steps have been handled.
+    private mutating func tryRestartRemainingSteps(
+        ofWorkflow root: TaskID, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
+    ) -> Bool {
         var retry =
-            ledgers[index].workflows.takeRetry(of: root)
+            ledgers[index].workflows.takeRetryState(ofWorkflow: root)
             ?? WorkflowRetry(
                 members: (ledgers[index].workflows[root]?.members ?? []).sorted().compactMap {
                     ledgers[index].primary.state[$0]
@@ -124,9 +141,9 @@ extension TaskOwner {
         // Writing an entry costs about four times as much as reading a record.
         var budget = settings.tasksPerStep
         while budget > 0, !ledgers[index].primary.isCongested {
-            guard let id = retry.nextTask(groups: ledgers[index].workflows[root]?.groups ?? []) else {
+            guard let id = retry.nextTaskToVisit(groups: ledgers[index].workflows[root]?.groups ?? []) else {
                 if retry.phase == .restartingCompensated { return true }
-                retry.endPass()
+                retry.finishPassAndAdvancePhase()
                 continue
             }
             budget -= 1
@@ -136,22 +153,23 @@ extension TaskOwner {
                 } else if retry.needsRestartOrRemoval(task) {
                     guard isVisible(task), !task.hasPendingCallback else { break }
                     budget -= 3
-                    restartOrRemove(task, retry, in: index, at: now, timestamp)
+                    restartOrEvict(task, during: retry, inLedgerAt: index, at: now, timestamp: timestamp)
                 }
             }
-            retry.advance(past: id)
+            retry.advanceCursor(past: id)
         }
-        ledgers[index].workflows.saveRetry(retry, of: root)
+        ledgers[index].workflows.saveRetryState(retry, ofWorkflow: root)
         return false
     }
 
-    private mutating func restartOrRemove(
-        _ task: TaskRecord, _ retry: WorkflowRetry, in index: Int, at now: Instant, _ timestamp: Timestamp
+    private mutating func restartOrEvict(
+        _ task: TaskRecord, during retry: WorkflowRetry, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
     ) {
         guard task.spec.workflow?.isStep == true, !retry.obsolete.contains(task.id) else {
-            return evict(task, in: index)
+            return evict(task, inLedgerAt: index)
         }
-        // A parent in a later run may have completed again already, with another result than the one recorded here.
+        // Find the parents whose recorded results are outdated. A parent that was restarted may already have completed
+        // again, with a different result.
         let outdated = zip(task.spec.dependencies.parents, task.parents).filter { parent, outcome in
             guard outcome?.end == .completed, !retry.obsolete.contains(parent) else { return false }
             return retry.stale.contains(parent)
@@ -159,8 +177,9 @@ extension TaskOwner {
                     $0.run > 1 && $0.spec.workflow?.workflow == task.spec.workflow?.workflow
                 } == true
         }
-        if !outdated.isEmpty { amendTask(task.id, Amendment(staleParents: outdated.map(\.0)), in: index) }
-        startNewRun(of: task, timing: task.timingInWorkflow(at: now), in: index, at: now, timestamp)
+        if !outdated.isEmpty { amendTask(task.id, Amendment(staleParents: outdated.map(\.0)), inLedgerAt: index) }
+        startNewRun(
+            of: task, timing: task.timingForWorkflowRetry(at: now), inLedgerAt: index, at: now, timestamp: timestamp)
     }
 }
 
@@ -169,7 +188,7 @@ extension Limits {
     public static let workflowRetries: UInt32 = 100
     /// The maximum number of new payloads in one retry request.
     public static let newPayloads = 100
-    /// The number of tasks of failed workflows that a ledger keeps: 1.5 times the size of the largest possible
-    /// workflow.
+    /// The maximum number of tasks that a ledger keeps so that failed workflows can be retried: 1.5 times the size of
+    /// the largest possible workflow.
     public static let retryableWorkflowTasks = 150_000
 }

@@ -31,36 +31,38 @@ public import ApusPrimitives
 /// - A workflow's records are kept until the workflow has finished and the registry has its outcome. Until then they
 ///   are not in the eviction list, where they would block the eviction of other tasks.
 extension TaskOwner {
-    /// Accepts a workflow and its steps, or additional steps, with a single entry. A workflow's root must come first.
-    mutating func acceptAtomically(_ acceptances: [Acceptance], in index: Int) {
-        for acceptance in acceptances { ensureRecovered(acceptance.id, in: index) }
+    /// Accepts a workflow and its steps, or additional steps, as a single ledger entry. If `acceptances` includes the
+    /// workflow's root record, that record must come first.
+    mutating func acceptAtomically(_ acceptances: [Acceptance], inLedgerAt index: Int) {
+        for acceptance in acceptances { recoverTaskIfNotYetScanned(acceptance.id, inLedgerAt: index) }
         let known = acceptances.map { ledgers[index].primary.state.status(of: $0.id) }
         ledgers[index].primary.append(.acceptedTogether(acceptances))
         for (acceptance, before) in zip(acceptances, known) {
             guard let record = ledgers[index].primary.state[acceptance.id] else { continue }
-            updateDerivedState(for: record, previousStatus: before, in: index)
+            updateDerivedState(for: record, previousStatus: before, inLedgerAt: index)
         }
     }
 
     /// Updates the workflow's index after one of its tasks was added or changed its status.
-    mutating func indexWorkflowTask(_ record: TaskRecord, in index: Int) {
+    mutating func addToWorkflowIndex(_ record: TaskRecord, inLedgerAt index: Int) {
         guard let part = record.spec.workflow else { return }
         guard part.workflow != record.id else {
             dirtyWorkflows.insert(record.id)
             return
         }
-        ledgers[index].workflows.update(record, of: part.workflow)
+        ledgers[index].workflows.indexTask(record, inWorkflow: part.workflow)
         guard let root = ledgers[index].primary.state[part.workflow] else { return }
-        // A status change without an outcome matters only to a workflow that is failing or being cancelled.
+        // A status change without an outcome needs an evaluation only if the workflow is failing or being cancelled.
         if root.failedBy != nil || root.isCancelRequested { dirtyWorkflows.insert(part.workflow) }
     }
 
-    /// Updates the workflow's index after a task's outcome is committed, and marks the workflow dirty if necessary.
-    mutating func handleWorkflowTaskOutcome(_ record: TaskRecord, in index: Int) {
+    /// Records in the workflow's index that a task's outcome is committed, and schedules the workflow for evaluation if
+    /// that outcome can change its next action.
+    mutating func recordWorkflowTaskOutcome(_ record: TaskRecord, inLedgerAt index: Int) {
         guard let part = record.spec.workflow, part.workflow != record.id else { return }
-        let wasLast = ledgers[index].workflows.markOutcomeCommitted(record, of: part.workflow)
-        // Dependent steps are unblocked separately, so a success needs an evaluation only if it is the last one or a
-        // gate.
+        let wasLast = ledgers[index].workflows.markOutcomeCommittedAndReturnIfLast(record, inWorkflow: part.workflow)
+        // Dependent steps are unblocked elsewhere. A successful task therefore needs an evaluation only if it is the
+        // last task to finish, or a placeholder step that keeps the workflow open.
         if record.status != .completed || wasLast || record.spec.isGate {
             dirtyWorkflows.insert(part.workflow)
         }
@@ -69,10 +71,12 @@ extension TaskOwner {
     /// Whether `advanceWorkflows` has work to do.
     public var hasDirtyWorkflows: Bool { !dirtyWorkflows.isEmpty }
 
-    /// Evaluates each dirty workflow and records its next actions. Call this once per turn.
-    public mutating func advanceWorkflows(at now: Instant, timestamp: Timestamp, microseconds: UInt64) {
+    /// Evaluates each workflow whose tasks have changed, and records its next actions in the ledger. Call this once per
+    /// event loop turn.
+    public mutating func advanceWorkflows(at now: Instant, timestamp: Timestamp, microsecondsSince1970: UInt64) {
         for root in dirtyWorkflows.sorted() {
-            // A workflow can be evaluated only after the recovery scan has found all of its tasks.
+            // After a failover, a workflow can be evaluated only when the scan of the ledger has found all of its
+            // tasks.
             if let index = ledgerIndex(of: root), ledgers[index].recovery.isScanning { continue }
             dirtyWorkflows.remove(root)
             guard let index = ledgerIndex(of: root), let record = ledgers[index].primary.state[root],
@@ -80,18 +84,22 @@ extension TaskOwner {
                 case .root(let plan) = record.spec.workflow?.role
             else { continue }
             if record.awaitsSteps, !record.isCancelRequested { continue }
-            guard !record.isRestartingSteps || continueWorkflowRetry(root, in: index, at: now, timestamp) else {
+            guard
+                !record.isRestartingSteps
+                    || tryFinishWorkflowRetry(of: root, inLedgerAt: index, at: now, timestamp: timestamp)
+            else {
                 continue
             }
             WorkflowEvaluator(
-                root: root, plan: plan, index: index, now: now, timestamp: timestamp, microseconds: microseconds
-            ).evaluate(on: &self)
+                root: root, plan: plan, index: index, now: now, timestamp: timestamp,
+                microseconds: microsecondsSince1970
+            ).advanceWorkflow(on: &self)
         }
     }
 
-    /// Returns a workflow's record, followed by its tasks with a sample of each group. Returns nil if this node does
-    /// not own the workflow, or has not finished the recovery scan.
-    public func workflowRecords(_ root: TaskID) -> [TaskRecord]? {
-        ledgerIndex(of: root).flatMap { ledgers[$0].workflowRecords(root) }
+    /// Returns a workflow's root record followed by its tasks, including only a sample of the steps of each group.
+    /// Returns nil if this node does not own the workflow, or is still scanning the ledger after a failover.
+    public func workflowRecords(forRoot root: TaskID) -> [TaskRecord]? {
+        ledgerIndex(of: root).flatMap { ledgers[$0].workflowRecords(ofWorkflow: root) }
     }
 }

@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-/// Evaluates one workflow once, and records the resulting entries. `TaskOwner+Workflows.swift` lists the rules.
+/// Decides the next actions of one workflow from its current records, and appends them to the ledger.
+/// `TaskOwner+Workflows.swift` lists the rules.
 struct WorkflowEvaluator {
     let root: TaskID
     let plan: WorkflowPlan
@@ -9,48 +10,59 @@ struct WorkflowEvaluator {
     let timestamp: Timestamp
     let microseconds: UInt64
 
-    func evaluate(on owner: inout TaskOwner) {
+    func advanceWorkflow(on owner: inout TaskOwner) {
         guard let record = owner.ledgers[index].primary.state[root] else { return }
-        let members = owner.ledgers[index].ungroupedTasks(ofWorkflow: record)
-        let steps = members.filter { $0.spec.workflow?.isStep == true }
-        let ended = Set(members.filter { $0.status.isFinal && owner.isVisible($0) }.map(\.id))
+        let ungroupedTasks = owner.ledgers[index].ungroupedTasks(ofWorkflow: record)
+        let steps = ungroupedTasks.filter { $0.spec.workflow?.isStep == true }
+        let ended = Set(ungroupedTasks.filter { $0.status.isFinal && owner.isVisible($0) }.map(\.id))
         let hasEnded = { (record: TaskRecord) in ended.contains(record.id) }
-        let tolerated = toleratedFailures(steps)
+        let tolerated = stepsWhoseFailureIsTolerated(among: steps)
         let failed =
             steps.filter { hasEnded($0) && $0.status != .completed && !tolerated.contains($0.id) }
-            + owner.ledgers[index].groupFailures(of: root).filter { !isTolerated(inGroup: $0, steps) }
+            + owner.ledgers[index].oneUnsuccessfulStepPerGroup(ofWorkflow: root).filter {
+                !isGroupFailureTolerated(of: $0, by: steps)
+            }
         var isStopping = record.failedBy != nil || record.isCancelRequested
-        if !isStopping, plan.stopsOnFailure, let first = failed.min(by: { finishedEarlier($0, than: $1) }) {
-            owner.appendEvent(.workflowFailing(root, by: first.id, at: timestamp), in: index)
+        if !isStopping, plan.stopsOnFailure, let first = failed.min(by: { didFinishEarlier($0, than: $1) }) {
+            owner.appendEvent(.workflowFailing(root, by: first.id, at: timestamp), inLedgerAt: index)
             isStopping = true
         }
         if isStopping {
             for step in steps where !step.status.isFinal && step.lease == nil {
-                owner.cancelOrExpire(step, as: .cancelled, in: index, timestamp)
+                owner.cancelOrExpire(step, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
             }
-            owner.cancelGroupSteps(of: root, in: index, timestamp)
+            owner.cancelWaitingGroupedSteps(ofWorkflow: root, inLedgerAt: index, timestamp: timestamp)
         } else {
-            owner.resolveGroupJoins(steps, of: root, in: index, timestamp)
+            owner.releaseOrEndStepsWaitingForGroups(
+                among: steps, ofWorkflow: root, inLedgerAt: index, timestamp: timestamp)
         }
         let groups = owner.ledgers[index].workflows[root]?.groups ?? []
         guard steps.allSatisfy(hasEnded), groups.allSatisfy(\.isComplete) else { return }
         let isFailed = record.failedBy != nil || !failed.isEmpty
         if isFailed, plan.pausesOnFailure, !record.isCancelRequested { return }
-        if isFailed, !advanceCompensations(steps, members, hasEnded, on: &owner) { return }
-        guard advanceCallbacks(steps, members, isFailed, hasEnded, on: &owner) else { return }
-        finishWorkflow(record, members, failed, isFailed, on: &owner)
+        if isFailed,
+            !advanceCompensationsAndReturnIfDone(
+                steps: steps, ungroupedTasks: ungroupedTasks, hasEnded: hasEnded, on: &owner)
+        {
+            return
+        }
+        guard
+            advanceCallbacksAndReturnIfDone(
+                steps: steps, ungroupedTasks: ungroupedTasks, isFailed: isFailed, hasEnded: hasEnded, on: &owner)
+        else { return }
+        finishWorkflow(record, ungroupedTasks: ungroupedTasks, failedSteps: failed, isFailed: isFailed, on: &owner)
     }
 
-    private func finishedEarlier(_ a: TaskRecord, than b: TaskRecord) -> Bool {
+    private func didFinishEarlier(_ a: TaskRecord, than b: TaskRecord) -> Bool {
         (a.finishedAt?.milliseconds ?? .max, a.id) < (b.finishedAt?.milliseconds ?? .max, b.id)
     }
 
-    private func isTolerated(inGroup failed: TaskRecord, _ steps: [TaskRecord]) -> Bool {
+    private func isGroupFailureTolerated(of failed: TaskRecord, by steps: [TaskRecord]) -> Bool {
         let joins = steps.compactMap(\.spec.join).filter { $0.group == failed.spec.group }
         return !joins.isEmpty && joins.allSatisfy { $0.timeoutMilliseconds != nil && $0.onFailure == .run }
     }
 
-    private func toleratedFailures(_ steps: [TaskRecord]) -> Set<TaskID> {
+    private func stepsWhoseFailureIsTolerated(among steps: [TaskRecord]) -> Set<TaskID> {
         var children: [TaskID: [TaskRecord]] = [:]
         for step in steps {
             for parent in step.spec.dependencies.parents { children[parent, default: []].append(step) }
@@ -71,29 +83,31 @@ struct WorkflowEvaluator {
         return tolerated
     }
 
-    /// Accepts the next compensation if the previous one has finished, and returns whether all compensations have
-    /// finished.
-    private func advanceCompensations(
-        _ steps: [TaskRecord], _ members: [TaskRecord], _ hasEnded: (TaskRecord) -> Bool,
+    /// Enqueues the next compensation task if the previous compensation has finished. Returns whether all compensations
+    /// have finished.
+    private func advanceCompensationsAndReturnIfDone(
+        steps: [TaskRecord], ungroupedTasks: [TaskRecord], hasEnded: (TaskRecord) -> Bool,
         on owner: inout TaskOwner
     ) -> Bool {
         let completed = steps.filter { $0.status == .completed && $0.spec.workflow?.compensation != nil }
-        for step in completed.sorted(by: { finishedEarlier($1, than: $0) }) {
+        for step in completed.sorted(by: { didFinishEarlier($1, than: $0) }) {
             guard let followUp = step.spec.workflow?.compensation else { continue }
-            if let known = members.first(where: { $0.spec.workflow?.role == .compensation(step.id) }) {
+            if let known = ungroupedTasks.first(where: { $0.spec.workflow?.role == .compensation(step.id) }) {
                 guard hasEnded(known) else { return false }
                 continue
             }
-            acceptFollowUp(
-                followUp, ref: step.spec.workflow?.ref ?? "", .compensation(step.id), after: [step.id], on: &owner)
+            enqueueFollowUpTask(
+                followUp, ref: step.spec.workflow?.ref ?? "", role: .compensation(step.id), after: [step.id], on: &owner
+            )
             return false
         }
         return true
     }
 
-    /// Accepts the callbacks that match the workflow's outcome, and returns whether all of them have finished.
-    private func advanceCallbacks(
-        _ steps: [TaskRecord], _ members: [TaskRecord], _ isFailed: Bool, _ hasEnded: (TaskRecord) -> Bool,
+    /// Enqueues the callback tasks that match the workflow's outcome. Returns whether all of those callbacks have
+    /// finished.
+    private func advanceCallbacksAndReturnIfDone(
+        steps: [TaskRecord], ungroupedTasks: [TaskRecord], isFailed: Bool, hasEnded: (TaskRecord) -> Bool,
         on owner: inout TaskOwner
     ) -> Bool {
         let parents = Set(steps.flatMap(\.spec.dependencies.parents))
@@ -101,11 +115,11 @@ struct WorkflowEvaluator {
         var isComplete = true
         for callback in plan.callbacks
         where callback.occasion == .always || (callback.occasion == .failure) == isFailed {
-            if let known = members.first(where: { $0.spec.workflow?.role == .callback(callback.occasion) }) {
+            if let known = ungroupedTasks.first(where: { $0.spec.workflow?.role == .callback(callback.occasion) }) {
                 if !hasEnded(known) { isComplete = false }
             } else {
-                acceptFollowUp(
-                    callback.followUp, ref: callback.occasion.name, .callback(callback.occasion),
+                enqueueFollowUpTask(
+                    callback.followUp, ref: callback.occasion.name, role: .callback(callback.occasion),
                     after: Array(leaves), on: &owner)
                 isComplete = false
             }
@@ -113,8 +127,8 @@ struct WorkflowEvaluator {
         return isComplete
     }
 
-    private func acceptFollowUp(
-        _ followUp: FollowUp, ref: String, _ role: WorkflowPart.Role, after parents: [TaskID],
+    private func enqueueFollowUpTask(
+        _ followUp: FollowUp, ref: String, role: WorkflowPart.Role, after parents: [TaskID],
         on owner: inout TaskOwner
     ) {
         var spec = TaskSpec(
@@ -129,24 +143,24 @@ struct WorkflowEvaluator {
         if case .callback = role, owner.ledgers[index].workflows[root]?.groups.isEmpty == false {
             spec.join = TaskSpec.Join(group: nil, onFailure: .run)
         }
-        let id = owner.ids.next(for: owner.ledgers[index].primary.id, microseconds: microseconds)
+        let id = owner.ids.nextID(for: owner.ledgers[index].primary.id, microsecondsSinceEpoch: microseconds)
         owner.appendEvent(
-            .accepted(Acceptance(id: id, spec: spec, enqueuedAt: now, due: nil, expires: nil)), in: index)
+            .accepted(Acceptance(id: id, spec: spec, enqueuedAt: now, due: nil, expires: nil)), inLedgerAt: index)
     }
 
     private func finishWorkflow(
-        _ record: TaskRecord, _ members: [TaskRecord], _ failed: [TaskRecord], _ isFailed: Bool,
+        _ record: TaskRecord, ungroupedTasks: [TaskRecord], failedSteps failed: [TaskRecord], isFailed: Bool,
         on owner: inout TaskOwner
     ) {
         let status: TaskStatus = !isFailed ? .completed : record.isCancelRequested ? .cancelled : .failed
         let first =
             record.failedBy.flatMap { owner.ledgers[index].primary.state[$0] }
-            ?? failed.min { finishedEarlier($0, than: $1) }
+            ?? failed.min { didFinishEarlier($0, than: $1) }
         var message = first.map { step in
             "step \"\(step.spec.workflow?.ref ?? "")\" (\(step.id)) \(step.status == .cancelled ? "was cancelled" : step.status.name)"
                 + (step.failure.map { ": \($0.type)" } ?? "")
         }
-        let failedCompensations = members.filter { member in
+        let failedCompensations = ungroupedTasks.filter { member in
             guard case .compensation? = member.spec.workflow?.role else { return false }
             return member.status != .completed
         }
@@ -161,15 +175,16 @@ struct WorkflowEvaluator {
             : TaskFailure(
                 type: failedCompensations.isEmpty ? "step_failed" : "compensation_failed",
                 message: message ?? "the workflow was cancelled", isRetryable: false)
-        let at = owner.ledgers[index].endTime(of: record, timestamp)
-        // The tasks of a topic message are independent, so each is retried on its own. A nested workflow that was
-        // cancelled continues when its starting task is retried.
+        let at = owner.ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
+        // A workflow that fans out a topic message is not retried as a whole, because its tasks are independent. A
+        // cancelled nested workflow is retryable, because it continues when the task that started it is retried.
         let isRetryable =
-            status == .failed && !members.contains(where: \.spec.isSubscriptionTask)
+            status == .failed && !ungroupedTasks.contains(where: \.spec.isSubscriptionTask)
             || status == .cancelled && record.spec.startingTask != nil
-        // The retry of a failed callback reads the results of the steps.
-        let keepsSteps = isRetryable || members.contains { $0.isDeadLetter && $0.spec.hasPagedParents }
-        let steps = keepsSteps ? owner.ledgers[index].stepCount(of: record) : 0
-        owner.appendEvent(.workflowEnded(root, status, failure, at: at, steps: steps), in: index, then: .ended(root))
+        // The steps must be kept if a failed callback can be retried, because that retry reads their results.
+        let keepsSteps = isRetryable || ungroupedTasks.contains { $0.isDeadLetter && $0.spec.hasPagedParents }
+        let steps = keepsSteps ? owner.ledgers[index].stepCount(ofWorkflow: record) : 0
+        owner.appendEvent(
+            .workflowEnded(root, status, failure, at: at, steps: steps), inLedgerAt: index, afterCommit: .ended(root))
     }
 }

@@ -1,16 +1,16 @@
 import ApusPrimitives
 
-/// The progress of one workflow's retry, which may have too many steps for one turn of the event loop.
+/// The progress of retrying one workflow, which may have too many steps to restart in one turn of the event loop.
 ///
-/// A step is *stale* if a compensation has undone it, if it depends on a stale step, or if it waits for a group with
-/// one.
+/// A step is *stale* if a compensation has undone it, if it depends on a stale step, or if it waits for a group that
+/// contains a stale step. The retry has three phases:
 ///
 /// 1. `marking` finds the stale steps.
-/// 2. `restarting` starts a new run of each stale or unsuccessful step. It removes the steps that a stale step had
-///    added, because that step's next run adds its own. It also removes failed compensations and callbacks, which must
-///    not run in the workflow's new run.
-/// 3. The compensated steps restart last. Until then a new owner, which starts over, derives the same stale steps from
-///    them.
+/// 2. `restarting` starts a new run of each stale or unsuccessful step. Steps that a stale step had added are removed,
+///    because the stale step's next run adds new ones. Failed compensations and callbacks are also removed, because
+///    they must not run in the workflow's new run.
+/// 3. `restartingCompensated` restarts the compensated steps. They come last so that, after a failover, the new owner
+///    can start over and derive the same stale steps from them.
 struct WorkflowRetry: Sendable {
     enum Phase {
         case marking
@@ -20,15 +20,15 @@ struct WorkflowRetry: Sendable {
 
     private(set) var phase: Phase
     private var cursor: TaskID?
-    /// The tasks outside of groups.
-    private var members = SortedChunks<TaskID>()  // Bound: the size of `WorkflowIndex.members`.
+    /// The IDs of the workflow's tasks that belong to no step group.
+    private var members = SortedChunks<TaskID>()  // Bound: at most one entry per task in `WorkflowIndex.members`.
     /// The steps that a compensation has undone, ordered by finish time. The latest step restarts first.
     private var compensatedSteps: [TaskID]
     private(set) var stale: Set<TaskID>  // Bound: one entry per step of the workflow.
     private var staleGroups: Set<String> = []  // Bound: `Limits.workflowGroups`.
     private(set) var obsolete: Set<TaskID> = []  // Bound: one entry per step of the workflow.
-    /// Whether the current pass has marked a step. A step may depend on one with a greater ID, so marking repeats until
-    /// a pass finds nothing new.
+    /// Whether the current pass has marked a step as stale. Passes visit steps in ID order, and a step may depend on a
+    /// step with a greater ID, so marking repeats until a pass finds nothing new.
     private var hasMarked = false
 
     /// Creates the state for a retry, and finds the compensated steps.
@@ -64,14 +64,14 @@ struct WorkflowRetry: Sendable {
     }
 
     /// Returns the next task of the current pass, or nil if the pass is complete.
-    func nextTask(groups: [StepGroup]) -> TaskID? {
+    func nextTaskToVisit(groups: [StepGroup]) -> TaskID? {
         guard phase != .restartingCompensated else { return compensatedSteps.last }
         let lists = [members] + groups.map(\.members)
         return lists.compactMap { ids in ids.position(after: cursor).map { ids[$0] } }.min()
     }
 
-    /// Moves on from the task that `nextTask` returned.
-    mutating func advance(past id: TaskID) {
+    /// Advances the current pass past `id`, the task that `nextTaskToVisit` returned.
+    mutating func advanceCursor(past id: TaskID) {
         if phase == .restartingCompensated { compensatedSteps.removeLast() } else { cursor = id }
     }
 
@@ -83,7 +83,7 @@ struct WorkflowRetry: Sendable {
         return obsolete.contains(task.id) || stale.contains(task.id) && !isCompensated
     }
 
-    mutating func endPass() {
+    mutating func finishPassAndAdvancePhase() {
         if phase == .restarting { phase = .restartingCompensated } else if !hasMarked { phase = .restarting }
         (cursor, hasMarked) = (nil, false)
     }

@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-/// The in-memory state of one ledger's workflows, by root task. A new owner rebuilds it during the recovery scan.
+/// The in-memory indexes of one ledger's workflows, keyed by the ID of each workflow's root task. A new owner rebuilds
+/// them by scanning the ledger after a failover.
 struct WorkflowTable: Sendable {
     private var indexes: [TaskID: WorkflowIndex] = [:]  // Bound: one entry per task of the ledger.
     /// The workflows whose outcome is stored in the registry.
@@ -9,18 +10,18 @@ struct WorkflowTable: Sendable {
     /// The index of a workflow's tasks, or nil if none of its tasks was indexed.
     subscript(root: TaskID) -> WorkflowIndex? { indexes[root] }
 
-    /// Indexes a task of the workflow that was added or has changed its status.
-    mutating func update(_ record: TaskRecord, of root: TaskID) {
-        indexes[root, default: WorkflowIndex()].update(record)
+    /// Adds a task to its workflow's index, or updates the index after the task's status has changed.
+    mutating func indexTask(_ record: TaskRecord, inWorkflow root: TaskID) {
+        indexes[root, default: WorkflowIndex()].indexTask(record)
     }
 
-    /// Records that a task's outcome is committed, and returns whether the task was the last one of its group, or the
-    /// last one outside of groups.
-    mutating func markOutcomeCommitted(_ record: TaskRecord, of root: TaskID) -> Bool {
-        indexes[root]?.markOutcomeCommitted(record) ?? false
+    /// Records that a task's outcome is committed. Returns whether all tasks of its step group now have committed
+    /// outcomes or, for an ungrouped task, whether all ungrouped tasks do.
+    mutating func markOutcomeCommittedAndReturnIfLast(_ record: TaskRecord, inWorkflow root: TaskID) -> Bool {
+        indexes[root]?.markOutcomeCommittedAndReturnIfLast(record) ?? false
     }
 
-    mutating func remove(_ record: TaskRecord, of root: TaskID) { indexes[root]?.remove(record) }
+    mutating func removeTask(_ record: TaskRecord, fromWorkflow root: TaskID) { indexes[root]?.remove(record) }
 
     mutating func removeWorkflow(_ root: TaskID) {
         indexes[root] = nil
@@ -28,31 +29,32 @@ struct WorkflowTable: Sendable {
     }
 
     /// Returns whether the registry has the outcome of the workflow's current run.
-    func isOutcomeStored(_ root: TaskID) -> Bool { stored.contains(root) }
-    mutating func markOutcomeStored(_ root: TaskID) { stored.insert(root) }
-    mutating func clearOutcomeStored(_ root: TaskID) { stored.remove(root) }
+    func isOutcomeStored(ofWorkflow root: TaskID) -> Bool { stored.contains(root) }
+    mutating func markOutcomeStored(ofWorkflow root: TaskID) { stored.insert(root) }
+    mutating func markOutcomeNotStored(ofWorkflow root: TaskID) { stored.remove(root) }
 
-    /// Removes and returns the progress of a workflow's retry, so that the caller mutates it without copy-on-write.
-    mutating func takeRetry(of root: TaskID) -> WorkflowRetry? { indexes[root]?.retry.take() }
-    mutating func saveRetry(_ retry: WorkflowRetry, of root: TaskID) { indexes[root]?.retry = retry }
+    /// Removes and returns the progress of a workflow's retry, so that the caller can mutate it without triggering
+    /// copy-on-write. Returns nil if no retry is in progress.
+    mutating func takeRetryState(ofWorkflow root: TaskID) -> WorkflowRetry? { indexes[root]?.retry.take() }
+    mutating func saveRetryState(_ retry: WorkflowRetry, ofWorkflow root: TaskID) { indexes[root]?.retry = retry }
 }
 
 /// An in-memory index of one workflow's tasks, which avoids scanning the records whenever a task finishes.
 struct WorkflowIndex: Sendable {
-    /// The tasks outside of groups.
-    private(set) var members: Set<TaskID> = []  // Bound: `Limits.workflowTasks`, plus each run's follow-up tasks.
-    /// The members without a committed outcome.
-    private var uncommitted: Set<TaskID> = []  // Bound: the size of `members`.
+    /// The IDs of the workflow's tasks that belong to no step group.
+    private(set) var members: Set<TaskID> = []  // Bound: at most `Limits.workflowTasks` steps, plus each run's compensations and callbacks.
+    /// The IDs of the ungrouped tasks whose outcome is not committed yet.
+    private var uncommitted: Set<TaskID> = []  // Bound: at most one entry per task in `members`.
     /// The latest end time of any task of the workflow, in milliseconds since 1970.
     private(set) var latestEndMilliseconds = Int64.min
-    /// The progress of a retry, while the workflow's steps are being restarted.
+    /// The progress of the workflow's retry. Nil unless its steps are being restarted.
     fileprivate var retry: WorkflowRetry?
-    /// The step groups, sorted by name and at most `Limits.workflowGroups`.
+    /// The workflow's step groups, sorted by name. There are at most `Limits.workflowGroups`.
     private(set) var groups: [StepGroup] = []
 
-    mutating func update(_ record: TaskRecord) {
+    mutating func indexTask(_ record: TaskRecord) {
         if let name = record.spec.group {
-            updateGroup(named: name) { $0.updateStep(record) }
+            updateGroup(named: name) { $0.addOrUpdateStep(record) }
         } else {
             members.insert(record.id)
             uncommitted.insert(record.id)
@@ -60,7 +62,7 @@ struct WorkflowIndex: Sendable {
         if let end = record.finishedAt?.milliseconds { latestEndMilliseconds = max(latestEndMilliseconds, end) }
     }
 
-    func group(_ name: String) -> StepGroup? { groups.first { $0.name == name } }
+    func group(named name: String) -> StepGroup? { groups.first { $0.name == name } }
 
     private mutating func updateGroup(named name: String, _ change: (inout StepGroup) -> Void) {
         let position = groups.firstIndex { $0.name >= name } ?? groups.count
@@ -72,14 +74,15 @@ struct WorkflowIndex: Sendable {
 
     /// Records that a task's outcome is committed.
     ///
-    /// - Returns: Whether the task was the last one of its group, or the last one outside of groups.
-    mutating func markOutcomeCommitted(_ record: TaskRecord) -> Bool {
+    /// - Returns: Whether all tasks of the task's step group now have committed outcomes or, for an ungrouped task,
+    ///   whether all ungrouped tasks do.
+    mutating func markOutcomeCommittedAndReturnIfLast(_ record: TaskRecord) -> Bool {
         guard let name = record.spec.group else {
             uncommitted.remove(record.id)
             return uncommitted.isEmpty
         }
         updateGroup(named: name) { $0.markOutcomeCommitted(record.id) }
-        return group(name)?.isComplete ?? true
+        return group(named: name)?.isComplete ?? true
     }
 
     mutating func remove(_ record: TaskRecord) {

@@ -3,15 +3,16 @@ import ApusService
 import ApusTaskLedger
 
 /// Recognizes a repeated submission that has the same idempotency key and meaning as the original but different bytes,
-/// such as reordered members or an explicit default value.
+/// such as reordered JSON fields or an explicit default value.
 ///
-/// A key's home node compares byte digests, because stored keys and older nodes have only those. After a conflict, this
-/// node therefore looks up the existing task. If the task is equivalent, the node resubmits the request with that
-/// task's digest. The conflict stands if equivalence cannot be established:
+/// The node that stores an idempotency key compares only digests of the request bytes, because stored keys and older
+/// nodes have nothing else. After a key conflict, this node therefore looks up the existing task. If that task is
+/// equivalent, this node resubmits the request with that task's digest. The conflict is returned to the client if
+/// equivalence cannot be established:
 ///
-/// - The owner no longer stores the task, or the task was retried manually or has merged other submissions.
-/// - The request has an absolute time. A task stores such a time only as an offset from its submission.
-/// - The request has a token and names a different submitter, so the task's real submitter is unknown.
+/// - The existing task is no longer stored, was retried manually, or has merged other submissions.
+/// - The request has an absolute time, which a task stores only as an offset from its submission.
+/// - The request has an API token but names a different submitter, so the task's real submitter is unknown.
 extension API {
     /// The maximum number of concurrent task lookups.
     private static let concurrentLookups = 8
@@ -38,8 +39,8 @@ extension API {
         return outcomes
     }
 
-    /// Returns the conflicting submissions that are equivalent to their existing tasks, each with the digest of its
-    /// existing task.
+    /// Returns the conflicting submissions that are equivalent to the existing task with the same idempotency key. Each
+    /// returned spec carries the existing task's request digest, so resubmitting it counts as a repeat.
     private func equivalentSubmissions(
         among conflicts: [(place: Int, task: TaskID)], of specs: [TaskSpec]
     ) async -> [(place: Int, spec: TaskSpec)] {
@@ -57,7 +58,8 @@ extension API {
                 spec.idempotency = task.spec.idempotency
                 repeats.append((place, spec))
             }
-            // An unresponsive owner would otherwise delay the batch once for each of its tasks.
+            // Stop at the first unreachable owner node, which would otherwise delay the batch once for each of its
+            // tasks.
             if found.contains(where: { if case .unavailable = $0.1 { true } else { false } }) { break }
         }
         return repeats.sorted { $0.place < $1.place }
@@ -72,8 +74,8 @@ extension TaskSpec {
             || CanonicalJSON.canonicalize(payload).map { $0 == CanonicalJSON.canonicalize(other.payload) } == true
     }
 
-    /// A copy without the parts that depend on JSON formatting, and without the trace context, which changes on each
-    /// client retry.
+    /// A copy of the spec for comparisons. It omits the payload and the request digest, which depend on JSON
+    /// formatting, and the trace context, which changes on each client retry.
     private var normalized: TaskSpec {
         var spec = self
         spec.payload = []

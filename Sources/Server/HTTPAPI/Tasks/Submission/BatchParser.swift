@@ -24,10 +24,12 @@ enum BatchParser {
         parser.skipWhitespace()
         // An empty body is a valid batch only if the media type declares NDJSON.
         let startsArray = parser.position == body.count || body[parser.position] == UInt8(ascii: "[")
-        return isNDJSON ?? !startsArray ? try parseNDJSON(body, now, settings) : try parseArray(parser, now, settings)
+        return isNDJSON ?? !startsArray
+            ? try parseNDJSON(body, now: now, settings: settings)
+            : try parseJSONArray(from: parser, now: now, settings: settings)
     }
 
-    private static func parseArray(_ start: JSONPullParser, _ now: Timestamp, _ settings: ClusterSettings?)
+    private static func parseJSONArray(from start: JSONPullParser, now: Timestamp, settings: ClusterSettings?)
         throws(Problem)
         -> [Item]
     {
@@ -36,27 +38,27 @@ enum BatchParser {
         do {
             guard try parser.peekValueKind() == .array else {
                 throw Problem.invalid(
-                    "", "the body must be a JSON array of tasks, or NDJSON with Content-Type: application/x-ndjson")
+                    at: "", "the body must be a JSON array of tasks, or NDJSON with Content-Type: application/x-ndjson")
             }
             try parser.beginArray()
             var isFirst = true
             while try parser.advanceToNextElement(isFirst: &isFirst) {
-                try checkBatchSize(items)
-                items.append(.task(try parseTask(&parser, now, settings)))
+                try throwIfBatchIsFull(items)
+                items.append(.task(try parseTask(from: &parser, now: now, settings: settings)))
             }
-            try parser.expectEndOfInput()
+            try parser.requireEndOfInput()
         } catch let error as JSONError {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         } catch let problem as Problem {
             throw problem
         } catch {
-            // This case is unreachable, but the compiler cannot prove that no other error is thrown.
+            // This catch is unreachable, but the compiler cannot prove that no other error type is thrown.
             throw Problem(.internalError, "could not parse the batch")
         }
         return items
     }
 
-    private static func parseNDJSON(_ body: [UInt8], _ now: Timestamp, _ settings: ClusterSettings?) throws(Problem)
+    private static func parseNDJSON(_ body: [UInt8], now: Timestamp, settings: ClusterSettings?) throws(Problem)
         -> [Item]
     {
         var items: [Item] = []
@@ -67,10 +69,10 @@ enum BatchParser {
             start = end + 1
             parser.skipWhitespace()
             if parser.position == end { continue }
-            try checkBatchSize(items)
+            try throwIfBatchIsFull(items)
             do {
-                let outcome = try parseTask(&parser, now, settings)
-                try parser.expectEndOfInput()
+                let outcome = try parseTask(from: &parser, now: now, settings: settings)
+                try parser.requireEndOfInput()
                 items.append(.task(outcome))
             } catch {
                 items.append(.malformed(error))
@@ -80,12 +82,12 @@ enum BatchParser {
     }
 
     private static func parseTask(
-        _ parser: inout JSONPullParser, _ now: Timestamp, _ settings: ClusterSettings?
+        from parser: inout JSONPullParser, now: Timestamp, settings: ClusterSettings?
     ) throws(JSONError) -> SubmissionParser.Outcome {
         try SubmissionParser.parse(&parser, now: now, settings: settings, errorLimit: APILimits.reportedBatchErrors)
     }
 
-    private static func checkBatchSize(_ items: [Item]) throws(Problem) {
+    private static func throwIfBatchIsFull(_ items: [Item]) throws(Problem) {
         guard items.count < Limits.batchTasks else {
             throw Problem(
                 .contentTooLarge, "a batch can contain at most \(Limits.batchTasks) tasks; nothing was accepted")

@@ -12,26 +12,30 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         try rejectIdempotencyKeyHeader(in: request)
         let format = try BodyFormat.validate(request.headers, allowsNDJSON: true)
-        // Many clients send NDJSON as `application/json`, so only an NDJSON media type fixes the format.
+        // Many clients send NDJSON as `application/json`, so the format is detected from the body unless the media type
+        // is NDJSON.
         var items = try BatchParser.parse(
             request.body, isNDJSON: format == .ndjson ? true : nil, now: clock(), settings: service.settings.lastSeen)
         for index in restrictedToken == nil ? 0..<0 : items.indices {
-            guard case .task(.spec(let spec)) = items[index], let problem = await patternViolation(in: spec) else {
+            guard case .task(.spec(let spec)) = items[index], let problem = await tokenRestrictionProblem(for: spec)
+            else {
                 continue
             }
             items[index] = .rejected(problem)
         }
-        try await declareTypes(of: request)
-        return try await submitBatchItems(items, TraceParent(of: request.headers), request.body)
+        try await registerDeclaredTaskTypes(in: request)
+        return try await submitParsedBatch(
+            items, traceParent: TraceParent(of: request.headers), requestBody: request.body)
     }
 
-    private func submitBatchItems(_ items: [BatchParser.Item], _ trace: TraceParent?, _ body: [UInt8]) async throws
+    private func submitParsedBatch(_ items: [BatchParser.Item], traceParent: TraceParent?, requestBody body: [UInt8])
+        async throws
         -> Response
     {
         var specs: [TaskSpec] = []
         specs.reserveCapacity(items.count)
         for case .task(.spec(var spec)) in items {
-            trace?.addToMetadata(of: &spec)
+            traceParent?.addToMetadata(of: &spec)
             caller?.applyIdentity(to: &spec)
             specs.append(spec)
         }
@@ -42,11 +46,11 @@ extension API {
                 "an internal error occurred, and some tasks in the batch may have been accepted; check the task list before resubmitting"
             )
         }
-        let document = batchDocument(for: items, specs, outcomes)
+        let document = batchResponseDocument(for: items, submittedSpecs: specs, outcomes: outcomes)
         return jsonResponse(
             document, status: document.rejected == 0 ? .accepted : Self.multiStatus,
             headers: retryAfterHeader(for: outcomes),
-            reserving: 64 + 48 * items.count)
+            reservingBytes: 64 + 48 * items.count)
     }
 
     /// Returns a `Retry-After` header if a task was rejected temporarily, for example for lack of capacity or a quorum.
@@ -59,8 +63,8 @@ extension API {
         return [:]
     }
 
-    private func batchDocument(
-        for items: [BatchParser.Item], _ specs: [TaskSpec], _ outcomes: [SubmissionOutcome]
+    private func batchResponseDocument(
+        for items: [BatchParser.Item], submittedSpecs specs: [TaskSpec], outcomes: [SubmissionOutcome]
     ) -> BatchDocument {
         var results: [BatchDocument.Result] = []
         results.reserveCapacity(items.count)
@@ -68,7 +72,7 @@ extension API {
         var next = 0
         for item in items {
             switch item {
-            case .malformed(let error): results.append(.rejected(Problem.malformed(error).document))
+            case .malformed(let error): results.append(.rejected(Problem.malformedJSON(error).document))
             case .rejected(let problem): results.append(.rejected(problem.document))
             case .task(.invalid(let errors)): results.append(.rejected(Problem.invalid(errors).document))
             case .task(.spec):

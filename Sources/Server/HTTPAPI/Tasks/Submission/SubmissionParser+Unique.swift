@@ -7,53 +7,62 @@ import ApusTaskLedger
 struct UniqueFields {
     /// The deduplication settings. The key may still contain placeholders for payload values.
     var value = Uniqueness(key: "", onRepeat: .keep)
-    /// The length of the tumbling windows, in milliseconds.
+    /// The length in milliseconds of the fixed time windows in which payloads are collected. Nil if the submission does
+    /// not set `align`.
     var align: UInt64?
 }
 
 extension FieldReader {
-    /// Reads the `unique` field, which is either an object or just a key string.
-    mutating func readUnique(_ pointer: String) throws(JSONError) -> UniqueFields? {
+    /// Reads the `unique` field, which is either an object or just a key string. Returns nil if the field is null or
+    /// invalid.
+    mutating func readUniqueField(at jsonPointer: String) throws(JSONError) -> UniqueFields? {
         var fields = UniqueFields()
         if try parser.peekValueKind() == .string {
-            guard let key = try readBoundedString(pointer, upTo: Limits.keyBytes) else { return nil }
+            guard let key = try readBoundedString(at: jsonPointer, maxBytes: Limits.keyBytes) else { return nil }
             fields.value.key = key
             return fields
         }
-        guard try expectValue(of: .object, pointer, "a string or an object with \"key\"") else { return nil }
+        guard try validateNextValueKind(.object, at: jsonPointer, describedAs: "a string or an object with \"key\"")
+        else { return nil }
         let errorsBefore = errors.count
         try parser.beginObject()
-        var members = Members(of: ["key", "on_repeat", "until", "at_most", "size", "align"], at: pointer)
+        var members = Members(of: ["key", "on_repeat", "until", "at_most", "size", "align"], at: jsonPointer)
         while let (name, fieldPointer) = try nextMember(&members) {
             switch name {
-            case "key": fields.value.key = try readBoundedString(fieldPointer, upTo: Limits.keyBytes) ?? ""
-            case "on_repeat": fields.value.onRepeat = try readEnumCase(fieldPointer, \.name) ?? .keep
-            case "until": fields.value.until = try readUntil(fieldPointer)
+            case "key": fields.value.key = try readBoundedString(at: fieldPointer, maxBytes: Limits.keyBytes) ?? ""
+            case "on_repeat": fields.value.onRepeat = try readEnumCase(at: fieldPointer, nameOfCase: \.name) ?? .keep
+            case "until": fields.value.until = try readDeduplicationPeriod(at: fieldPointer)
             case "at_most":
-                fields.value.maxDelayMilliseconds = try readDuration(fieldPointer, upTo: Limits.horizonSeconds)
+                fields.value.maxDelayMilliseconds = try readSecondsAsMilliseconds(
+                    at: fieldPointer, maxSeconds: Limits.horizonSeconds)
             case "size":
-                fields.value.size = try readInteger(fieldPointer, in: 2...Limits.appendedPayloads).map { UInt32($0) }
-            default: fields.align = try readDuration(fieldPointer, upTo: Limits.timeoutSeconds, allowsZero: false)
+                fields.value.size = try readInteger(at: fieldPointer, in: 2...Limits.appendedPayloads).map {
+                    UInt32($0)
+                }
+            default:
+                fields.align = try readSecondsAsMilliseconds(
+                    at: fieldPointer, maxSeconds: Limits.timeoutSeconds, allowsZero: false)
             }
         }
         guard errors.count == errorsBefore else { return nil }
-        if fields.value.key.isEmpty { reportError(pointer + "/key", "is required") }
+        if fields.value.key.isEmpty { reportError(at: jsonPointer + "/key", "is required") }
         let given: [(isGiven: Bool, name: String, mode: Uniqueness.Repeat)] = [
             (fields.value.until != .start, "until", .keep),
             (fields.value.maxDelayMilliseconds != nil, "at_most", .replace),
             (fields.value.size != nil, "size", .append), (fields.align != nil, "align", .append),
         ]
         for member in given where member.isGiven && member.mode != fields.value.onRepeat {
-            reportError("\(pointer)/\(member.name)", "requires \"on_repeat\": \"\(member.mode.name)\"")
+            reportError(at: "\(jsonPointer)/\(member.name)", "requires \"on_repeat\": \"\(member.mode.name)\"")
         }
         return errors.count == errorsBefore ? fields : nil
     }
 
-    private mutating func readUntil(_ pointer: String) throws(JSONError) -> Uniqueness.Until {
+    private mutating func readDeduplicationPeriod(at jsonPointer: String) throws(JSONError) -> Uniqueness.Until {
         guard try parser.peekValueKind() == .number else {
-            return try readKeyword(pointer, of: ["start", "end"]) == "end" ? .end : .start
+            return try readKeyword(at: jsonPointer, allowedValues: ["start", "end"]) == "end" ? .end : .start
         }
-        return try readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false).map { .period($0) } ?? .start
+        return try readSecondsAsMilliseconds(at: jsonPointer, maxSeconds: Limits.horizonSeconds, allowsZero: false).map
+        { .period($0) } ?? .start
     }
 }
 
@@ -62,7 +71,7 @@ extension SubmissionParser {
     /// type and deduplication key.
     mutating func applyUniqueFields(_ fields: UniqueFields) {
         for field in [TaskField.orderingKey, .dependsOn] where hasNonNullValue(field) {
-            reader.reportError("/unique", "cannot be combined with \"\(field.rawValue)\"")
+            reader.reportError(at: "/unique", "cannot be combined with \"\(field.rawValue)\"")
         }
         var unique = fields.value
         guard let key = expandPlaceholders(in: unique.key) else { return }
@@ -70,14 +79,15 @@ extension SubmissionParser {
         if let align = fields.align {
             if hasNonNullValue(.delay) || hasNonNullValue(.runAt) {
                 reader.reportError(
-                    "/unique/align", "cannot be combined with \"delay\" or \"run_at\", because it sets the start time")
+                    at: "/unique/align",
+                    "cannot be combined with \"delay\" or \"run_at\", because it sets the start time")
             }
             let time = UInt64(clamping: now.milliseconds)
             spec.delay = align - time % align
             unique.window = time + spec.delay
             if let expiry = spec.expiry, expiry > 0, expiry <= spec.delay {
                 reader.reportError(
-                    expiresAt == nil ? "/expires_in" : "/expires_at",
+                    at: expiresAt == nil ? "/expires_in" : "/expires_at",
                     "must be later than the end of the \"align\" window")
             }
         }
@@ -85,7 +95,7 @@ extension SubmissionParser {
         if unique.onRepeat == .append {
             guard spec.payload.count + 2 <= Limits.payloadBytes else {
                 return reader.reportError(
-                    "/payload", "must be at most \(Limits.payloadBytes - 2) bytes with \"on_repeat\": \"append\"")
+                    at: "/payload", "must be at most \(Limits.payloadBytes - 2) bytes with \"on_repeat\": \"append\"")
             }
             spec.payload = [UInt8(ascii: "[")] + spec.payload + [UInt8(ascii: "]")]
         }
@@ -101,21 +111,22 @@ extension SubmissionParser {
         var missing: String?
         let payload = spec.payload
         // The leading space keeps the result a string even if the key consists of a single placeholder.
-        let json = PayloadTemplate(JSONWriter.encodedBytes(of: " " + key)).rendered(upTo: 8 * Limits.keyBytes) { path in
+        let json = PayloadTemplate(JSONWriter.encodedBytes(of: " " + key)).rendered(maxBytes: 8 * Limits.keyBytes) {
+            path in
             let steps = path.split(separator: ".")
-            let value = steps.first == "payload" ? JSONPullParser.value(at: steps.dropFirst(), in: payload) : nil
+            let value = steps.first == "payload" ? JSONPullParser.rawValue(atPath: steps.dropFirst(), in: payload) : nil
             if value == nil { missing = missing ?? path }
             return value
         }
         if let missing {
-            reader.reportError("/unique/key", "refers to \(quoted(missing)), which is not a field of the payload")
+            reader.reportError(at: "/unique/key", "refers to \(quoted(missing)), which is not a field of the payload")
             return nil
         }
         var parser = JSONPullParser(json ?? [])
-        // Dropped: the template yields valid JSON, or nothing if the result is too long.
+        // Dropped: the parse error. It means that the expanded key was too long, which the guard reports.
         guard let text = try? parser.readString(), (2...Limits.keyBytes + 1).contains(text.utf8.count) else {
             reader.reportError(
-                "/unique/key", "must be 1 to \(Limits.keyBytes) bytes long after payload values are substituted")
+                at: "/unique/key", "must be 1 to \(Limits.keyBytes) bytes long after payload values are substituted")
             return nil
         }
         return String(decoding: text.utf8.dropFirst(), as: UTF8.self)
@@ -148,20 +159,20 @@ extension Schemas {
                         "anyOf": [
                             stringEnum(["start", "end"]),
                             secondsSchema(
-                                description: "The deduplication period in seconds.", upTo: Limits.horizonSeconds),
+                                description: "The deduplication period in seconds.", maxSeconds: Limits.horizonSeconds),
                         ],
                     ],
                     "at_most": secondsSchema(
                         description:
                             "With `replace`: the maximum number of seconds by which duplicates can postpone the task.",
-                        upTo: Limits.horizonSeconds),
+                        maxSeconds: Limits.horizonSeconds),
                     "size": [
                         "type": ["integer", "null"], "minimum": 2, "maximum": .integer(Int64(Limits.appendedPayloads)),
                         "description": "With `append`: start the task as soon as it has this many payloads.",
                     ],
                     "align": secondsSchema(
                         description: "With `append`: collect payloads in tumbling windows of this many seconds.",
-                        upTo: Limits.timeoutSeconds),
+                        maxSeconds: Limits.timeoutSeconds),
                 ],
             ],
         ],

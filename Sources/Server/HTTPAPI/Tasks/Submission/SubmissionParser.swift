@@ -26,44 +26,46 @@ struct SubmissionParser {
     /// The fields seen so far, each with the name or alias that the client used.
     private var seenFields: [(field: TaskField, name: String)] = []
     /// The fields whose values came from the task type's declared defaults.
-    var defaultedFields: Set<TaskField> = []  // Bound: one entry per task field.
+    var defaultedFields: Set<TaskField> = []  // Bound: at most one entry per task field.
     /// The byte range of each field's value in the request body.
     private var values: [(field: TaskField, range: Range<Int>)] = []
 
     init(
-        _ parser: JSONPullParser, now: Timestamp, key: String?, settings: ClusterSettings?, errorLimit: Int
+        _ parser: JSONPullParser, now: Timestamp, idempotencyKey: String?, settings: ClusterSettings?, errorLimit: Int
     ) {
         reader = FieldReader(parser, limit: errorLimit)
         self.now = now
         self.settings = settings
-        idempotencyFields = IdempotencyFields(header: key)
+        idempotencyFields = IdempotencyFields(header: idempotencyKey)
     }
 
     /// Parses the next value of `parser` as a task. Throws only if the input is not valid JSON.
     ///
     /// - Parameters:
-    ///   - key: The value of the `Idempotency-Key` header.
-    ///   - settings: The cluster settings, which supply the type and queue defaults for omitted fields.
+    ///   - idempotencyKey: The value of the `Idempotency-Key` header, or nil if the header is absent.
+    ///   - settings: The cluster settings, which supply the type and queue defaults. If nil, no such defaults apply.
     static func parse(
-        _ parser: inout JSONPullParser, now: Timestamp, key: String? = nil, settings: ClusterSettings? = nil,
+        _ parser: inout JSONPullParser, now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings? = nil,
         errorLimit: Int = APILimits.reportedErrors
     ) throws(JSONError) -> Outcome {
-        var submission = SubmissionParser(parser, now: now, key: key, settings: settings, errorLimit: errorLimit)
-        let outcome = try submission.parse()
+        var submission = SubmissionParser(
+            parser, now: now, idempotencyKey: idempotencyKey, settings: settings, errorLimit: errorLimit)
+        let outcome = try submission.parseTaskObject()
         parser = submission.reader.parser
         return outcome
     }
 
-    /// Parses the task of a schedule, which cannot have its own keys, start time or dependencies.
+    /// Parses the task that a schedule submits. Such a task cannot set an idempotency, ordering or deduplication key, a
+    /// start time or dependencies.
     ///
-    /// - Returns: The parse outcome, and the fields that the task inherits from its queue at each firing.
-    static func parse(
-        scheduled parser: inout JSONPullParser, now: Timestamp, settings: ClusterSettings?
+    /// - Returns: The parse outcome, and the fields that the task takes from its queue each time the schedule runs.
+    static func parseScheduleTask(
+        from parser: inout JSONPullParser, now: Timestamp, settings: ClusterSettings?
     ) throws(JSONError) -> (outcome: Outcome, inherited: ScheduleSettings.Inherited) {
         var submission = SubmissionParser(
-            parser, now: now, key: nil, settings: settings, errorLimit: APILimits.reportedErrors)
+            parser, now: now, idempotencyKey: nil, settings: settings, errorLimit: APILimits.reportedErrors)
         submission.isScheduled = true
-        let outcome = try submission.parse()
+        let outcome = try submission.parseTaskObject()
         parser = submission.reader.parser
         var inherited: ScheduleSettings.Inherited = []
         if !submission.isSetOrDefaulted(.retry) { inherited.insert(.retry) }
@@ -83,34 +85,34 @@ struct SubmissionParser {
         }
     }
 
-    private mutating func parse() throws(JSONError) -> Outcome {
+    private mutating func parseTaskObject() throws(JSONError) -> Outcome {
         let kind = try reader.parser.peekValueKind()
         guard kind == .object else {
             try reader.parser.skipValue()
-            reader.reportError("", "must be an object with \"task_type\", got \(kind.name)")
+            reader.reportError(at: "", "must be an object with \"task_type\", got \(kind.name)")
             return .invalid(reader.errors)
         }
         try reader.parser.beginObject()
         var isFirst = true
-        while let key = try reader.parser.nextKey(isFirst: &isFirst) { try readField(key) }
+        while let key = try reader.parser.readNextKey(isFirst: &isFirst) { try readField(named: key) }
         applyDefaults()
         validateFieldCombinations()
         if let unique { applyUniqueFields(unique) }
         if spec.type.hasPrefix(TaskSpec.reservedTypePrefix) { validateReservedType() }
-        resolveIdempotency()
+        applyIdempotencyFields()
         return reader.errors.isEmpty ? .spec(spec) : .invalid(reader.errors)
     }
 
-    private mutating func readField(_ key: String) throws(JSONError) {
-        let pointer = pointerSegment(for: key)
+    private mutating func readField(named key: String) throws(JSONError) {
+        let jsonPointer = jsonPointerSegment(for: key)
         guard let field = TaskField(key) else {
             try reader.parser.skipValue()
-            return reader.reportUnknownField(key, pointer, among: TaskField.allCases.flatMap(\.names))
+            return reader.reportUnknownField(key, at: jsonPointer, knownNames: TaskField.allCases.flatMap(\.names))
         }
         if let earlier = seenFields.first(where: { $0.field == field }) {
             try reader.parser.skipValue()
             return reader.reportError(
-                pointer,
+                at: jsonPointer,
                 earlier.name == key
                     ? "must not appear more than once" : "is an alias of \"\(earlier.name)\"; set only one of them")
         }
@@ -120,23 +122,23 @@ struct SubmissionParser {
             try reader.parser.skipValue()
             if kind != .null {
                 reader.reportError(
-                    pointer, "is not allowed in a schedule's task")
+                    at: jsonPointer, "is not allowed in a schedule's task")
             }
             return
         }
         let start = reader.parser.position
-        try readValue(of: field, pointer)
+        try readValue(of: field, at: jsonPointer)
         values.append((field, start..<reader.parser.position))
     }
 
-    private mutating func resolveIdempotency() {
-        if let problem = idempotencyFields.problem { return reader.reportError(problem.pointer, problem.detail) }
-        spec.idempotency = idempotencyFields.idempotency(
-            of: Fingerprint.digest(ofFields: values, in: reader.parser.bytes))
+    private mutating func applyIdempotencyFields() {
+        if let problem = idempotencyFields.problem { return reader.reportError(at: problem.pointer, problem.detail) }
+        spec.idempotency = idempotencyFields.idempotencySettings(
+            bodyDigest: Fingerprint.digest(ofFields: values, in: reader.parser.bytes))
     }
 
-    mutating func readTaskType(_ pointer: String) throws(JSONError) {
-        guard let type = try reader.readString(pointer) else { return }
+    mutating func readTaskType(at jsonPointer: String) throws(JSONError) {
+        guard let type = try reader.readString(at: jsonPointer) else { return }
         // C0 and C1 control characters and bidirectional formatting characters are rejected.
         let hasControls = type.unicodeScalars.contains { scalar in
             switch scalar.value {
@@ -146,48 +148,50 @@ struct SubmissionParser {
         }
         guard (1...Limits.nameBytes).contains(type.utf8.count), !hasControls else {
             return reader.reportError(
-                pointer, "must be 1 to \(Limits.nameBytes) bytes long, without control characters, got \(quoted(type))")
+                at: jsonPointer,
+                "must be 1 to \(Limits.nameBytes) bytes long, without control characters, got \(quoted(type))")
         }
         guard
             !type.hasPrefix(TaskSpec.reservedTypePrefix) || TaskSpec.submittableTypes.contains(type)
                 || type == TaskSpec.backupType
         else {
             return reader.reportError(
-                pointer,
+                at: jsonPointer,
                 "must not start with the reserved prefix \"\(TaskSpec.reservedTypePrefix)\", got \(quoted(type))")
         }
         spec.type = type
     }
 
-    mutating func readMetadata(_ pointer: String) throws(JSONError) {
-        guard try reader.expectValue(of: .object, pointer) else { return }
+    mutating func readMetadata(at jsonPointer: String) throws(JSONError) {
+        guard try reader.validateNextValueKind(.object, at: jsonPointer) else { return }
         try reader.parser.beginObject()
         var isFirst = true
         var count = 0
-        while let key = try reader.parser.nextKey(isFirst: &isFirst) {
-            let entry = pointer + ApusHTTPAPI.pointerSegment(for: key)
+        while let key = try reader.parser.readNextKey(isFirst: &isFirst) {
+            let entry = jsonPointer + ApusHTTPAPI.jsonPointerSegment(for: key)
             count += 1
             // Entries beyond the limit are skipped, so that an oversized object allocates no extra memory.
             guard count <= Limits.metadataEntries else {
                 try reader.parser.skipValue()
                 if count == Limits.metadataEntries + 1 {
-                    reader.reportError(pointer, "must have at most \(Limits.metadataEntries) entries")
+                    reader.reportError(at: jsonPointer, "must have at most \(Limits.metadataEntries) entries")
                 }
                 continue
             }
             if try reader.parser.peekValueKind() == .null {
                 try reader.parser.skipValue()
-                reader.reportError(entry, "must be a string, got null")
+                reader.reportError(at: entry, "must be a string, got null")
                 continue
             }
-            guard let value = try reader.readString(entry) else { continue }
+            guard let value = try reader.readString(at: entry) else { continue }
             if !(1...Limits.metadataKeyBytes).contains(key.utf8.count) {
                 reader.reportError(
-                    entry, "must have a key of 1 to \(Limits.metadataKeyBytes) bytes, got \(key.utf8.count)")
+                    at: entry, "must have a key of 1 to \(Limits.metadataKeyBytes) bytes, got \(key.utf8.count)")
             } else if value.utf8.count > Limits.metadataValueBytes {
-                reader.reportError(entry, "must be at most \(Limits.metadataValueBytes) bytes, got \(value.utf8.count)")
+                reader.reportError(
+                    at: entry, "must be at most \(Limits.metadataValueBytes) bytes, got \(value.utf8.count)")
             } else if spec.metadata.contains(where: { $0.key == key }) {
-                reader.reportError(entry, "must not appear more than once")
+                reader.reportError(at: entry, "must not appear more than once")
             } else {
                 spec.metadata.append(TaskSpec.Label(key: key, value: value))
             }
@@ -195,7 +199,7 @@ struct SubmissionParser {
         spec.metadata.sort { $0.key < $1.key }
     }
 
-    static func notInFutureMessage(at now: Timestamp) -> String {
+    static func timeMustBeInFutureMessage(now: Timestamp) -> String {
         "must be in the future; the current time is \(now.rfc3339)"
     }
 
@@ -205,11 +209,11 @@ struct SubmissionParser {
 
     private mutating func applyDefaults() {
         guard let settings else { return }
-        if let defaults = settings.defaults(ofType: spec.type) { applyTypeDefaults(defaults) }
+        if let defaults = settings.defaultOptionsJSON(ofTaskType: spec.type) { applyTypeDefaults(defaults) }
         // A schedule's task gets its queue's defaults later, each time the schedule fires.
         guard !isScheduled, !settings.queues.isEmpty else { return }
         func isUnset(_ field: TaskField) -> Bool { !isPresent(field) && !defaultedFields.contains(field) }
-        let queue = settings.queue(spec.queue)
+        let queue = settings.queueSettings(named: spec.queue)
         if let retry = queue.retry, isUnset(.retry) {
             let retries = spec.retry.maxRetries
             spec.retry = retry
@@ -222,25 +226,25 @@ struct SubmissionParser {
     /// Validates the extra restrictions on the reserved task types `apus.wait` and `apus.workflow`.
     private mutating func validateReservedType() {
         if spec.isExternalWait {
-            if isScheduled { reader.reportError("/task_type", "cannot be \(TaskSpec.waitType) in a schedule") }
+            if isScheduled { reader.reportError(at: "/task_type", "cannot be \(TaskSpec.waitType) in a schedule") }
             for field in [TaskField.delay, .runAt, .orderingKey, .unique] where hasNonNullValue(field) {
-                reader.reportError("/\(field.rawValue)", "is not allowed for a task of type \(TaskSpec.waitType)")
+                reader.reportError(at: "/\(field.rawValue)", "is not allowed for a task of type \(TaskSpec.waitType)")
             }
             if hasNonNullValue(.expiresAt), !spec.dependencies.isEmpty {
                 reader.reportError(
-                    "/expires_at",
+                    at: "/expires_at",
                     "is not allowed for an \(TaskSpec.waitType) task with dependencies; use expires_in, which counts from when they finish"
                 )
             }
         } else if spec.type == TaskSpec.nestedType {
             if spec.delivery == .atMostOnce {
                 reader.reportError(
-                    "/delivery",
+                    at: "/delivery",
                     "cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results"
                 )
             }
-            for error in WorkflowParser.errors(inNested: spec.payload, now: now, settings: settings) {
-                reader.reportError("/payload" + error.pointer, error.detail)
+            for error in WorkflowParser.validationErrors(inNestedWorkflow: spec.payload, now: now, settings: settings) {
+                reader.reportError(at: "/payload" + error.pointer, error.detail)
             }
         }
     }
@@ -248,37 +252,38 @@ struct SubmissionParser {
     private mutating func validateFieldCombinations() {
         let typePointers = TaskField.taskType.names.map { "/" + $0 }
         if spec.type.isEmpty, !reader.errors.contains(where: { typePointers.contains($0.pointer) }) {
-            reader.reportError("/task_type", "is required")
+            reader.reportError(at: "/task_type", "is required")
         }
-        checkDependencies(policyGiven: isPresent(.onDependencyFailure))
-        if isPresent(.delay), runAt != nil { reader.reportError("/run_at", "cannot be combined with \"delay\"") }
+        validateDependencies(hasFailurePolicy: isPresent(.onDependencyFailure))
+        if isPresent(.delay), runAt != nil { reader.reportError(at: "/run_at", "cannot be combined with \"delay\"") }
         if isPresent(.expiresIn), expiresAt != nil {
-            reader.reportError("/expires_at", "cannot be combined with \"expires_in\"")
+            reader.reportError(at: "/expires_at", "cannot be combined with \"expires_in\"")
         }
         let horizon = now.milliseconds + Int64(Limits.horizonSeconds) * 1000
         if let runAt {
             if runAt.milliseconds > horizon {
-                reader.reportError("/run_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
+                reader.reportError(at: "/run_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
             } else {
                 spec.delay = UInt64(max(0, runAt.milliseconds - now.milliseconds))
             }
         }
         if let expiresAt {
             if expiresAt <= now, idempotencyFields.hasKey, !isScheduled {
-                // This may be a repeat of an earlier, valid request, so the key's home node decides.
+                // The expiry has passed, but this request may repeat an earlier one that was valid. The node that
+                // stores the idempotency key decides whether to accept it.
                 spec.expiry = 0
                 return
             } else if expiresAt <= now {
-                reader.reportError("/expires_at", Self.notInFutureMessage(at: now))
+                reader.reportError(at: "/expires_at", Self.timeMustBeInFutureMessage(now: now))
             } else if expiresAt.milliseconds > horizon {
-                reader.reportError("/expires_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
+                reader.reportError(at: "/expires_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
             } else {
                 spec.expiry = UInt64(expiresAt.milliseconds - now.milliseconds)
             }
         }
         if let expiry = spec.expiry, expiry <= spec.delay {
             reader.reportError(
-                expiresAt == nil ? "/expires_in" : "/expires_at", "must be later than the task's start time")
+                at: expiresAt == nil ? "/expires_in" : "/expires_at", "must be later than the task's start time")
         }
     }
 }

@@ -27,8 +27,8 @@ enum TaskField: String, CaseIterable {
     case submittedBy = "submitted_by"
     case unique
 
-    /// Finds the field with this name or alias. The most common fields are matched first, which is faster than
-    /// searching all names.
+    /// Finds the field with this name or alias, or returns nil if there is none. The most common fields are matched
+    /// first, which is faster than searching all names.
     init?(_ name: String) {
         switch name {
         case "task_type", "name", "type": self = .taskType
@@ -46,8 +46,7 @@ enum TaskField: String, CaseIterable {
         }
     }
 
-    /// A context in which a task is defined without being submitted on its own. A follow-up is a workflow's callback or
-    /// compensation.
+    /// A construct that embeds a task definition. `followUp` stands for a workflow's callback or compensation task.
     enum Context { case schedule, subscription, workflow, followUp }
 
     func isAllowed(in context: Context) -> Bool {
@@ -70,7 +69,7 @@ extension Schemas {
         switch field {
         case .taskType: described(name, "The task type, which selects the handler. Aliases: `name`, `type`.")
         case .payload: ["description": "Any JSON value up to 1 MiB, stored byte for byte. Alias: `data`."]
-        case .priority: priority.with("default", .integer(Int64(defaultSpec.priority.rawValue)))
+        case .priority: priority.settingMember("default", to: .integer(Int64(defaultSpec.priority.rawValue)))
         case .queue:
             [
                 "type": ["string", "null"], "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$",
@@ -87,16 +86,17 @@ extension Schemas {
         case .retry: retry
         case .timeout:
             secondsSchema(
-                description: "Time limit for each attempt, in seconds. Defaults to 300.", upTo: Limits.timeoutSeconds)
+                description: "Time limit for each attempt, in seconds. Defaults to 300.",
+                maxSeconds: Limits.timeoutSeconds)
         case .delay:
-            secondsSchema(description: "Seconds to wait before the task can start.", upTo: Limits.horizonSeconds)
+            secondsSchema(description: "Seconds to wait before the task can start.", maxSeconds: Limits.horizonSeconds)
         case .runAt:
             described(nullable(time), "The earliest time at which the task can start. An alternative to `delay`.")
         case .expiresIn:
             secondsSchema(
                 description:
                     "Seconds after which the task expires instead of starting another attempt, such as a retry or a resumed wait.",
-                upTo: Limits.horizonSeconds)
+                maxSeconds: Limits.horizonSeconds)
         case .expiresAt:
             described(
                 nullable(time),
@@ -110,7 +110,7 @@ extension Schemas {
             secondsSchema(
                 description:
                     "Seconds to keep the task and its result after it finishes. Defaults to one day. Dead letters are kept longer.",
-                upTo: Limits.horizonSeconds)
+                maxSeconds: Limits.horizonSeconds)
         case .metadata:
             [
                 "type": ["object", "null"], "additionalProperties": string,
@@ -128,14 +128,14 @@ extension Schemas {
             secondsSchema(
                 description:
                     "Seconds to remember the idempotency key, counted from the task's earliest start time. Defaults to one day.",
-                upTo: Limits.horizonSeconds)
+                maxSeconds: Limits.horizonSeconds)
         case .orderingKey:
             described(
                 key, "Tasks with the same ordering key run one at a time, in the order in which they were accepted.")
         case .fairnessKey:
-            boundedString(
-                "Tasks with the same queue and priority are started round-robin across fairness keys.",
-                upTo: Limits.fairnessKeyBytes)
+            boundedStringSchema(
+                description: "Tasks with the same queue and priority are started round-robin across fairness keys.",
+                maxBytes: Limits.fairnessKeyBytes)
         case .dependsOn:
             [
                 "type": ["array", "null"], "items": ["anyOf": [uuid, signalDependency]],
@@ -151,57 +151,68 @@ extension Schemas {
             )
         case .callbackURL: callbackURL
         case .submittedBy:
-            boundedString("Who submitted the task. Defaults to the name of the API token.", upTo: Limits.submitterBytes)
+            boundedStringSchema(
+                description: "Who submitted the task. Defaults to the name of the API token.",
+                maxBytes: Limits.submitterBytes)
         case .unique: unique
         }
     }
 }
 
 extension SubmissionParser {
-    mutating func readValue(of field: TaskField, _ pointer: String) throws(JSONError) {
+    mutating func readValue(of field: TaskField, at jsonPointer: String) throws(JSONError) {
         switch field {
-        case .taskType: try readTaskType(pointer)
+        case .taskType: try readTaskType(at: jsonPointer)
         case .payload:
             let range = try reader.parser.skipValue()
             guard range.count <= Limits.payloadBytes else {
-                return reader.reportError(pointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
+                return reader.reportError(
+                    at: jsonPointer, "must be at most \(Limits.payloadBytes) bytes, got \(range.count)")
             }
             spec.payload = Array(reader.parser.bytes[range])
-        case .priority: spec.priority = try reader.readPriority(pointer) ?? spec.priority
+        case .priority: spec.priority = try reader.readPriority(at: jsonPointer) ?? spec.priority
         case .queue:
-            guard let queue = try reader.readString(pointer) else { return }
+            guard let queue = try reader.readString(at: jsonPointer) else { return }
             guard NodeName.isValid(queue) else {
-                return reader.reportError(pointer, "\(nameRule), got \(quoted(queue))")
+                return reader.reportError(at: jsonPointer, "\(nameRule), got \(quoted(queue))")
             }
             spec.queue = queue
         case .maxRetries:
-            if let retries = try reader.readInteger(pointer, in: 0...Limits.retries) {
+            if let retries = try reader.readInteger(at: jsonPointer, in: 0...Limits.retries) {
                 spec.retry.maxRetries = UInt16(retries)
             }
-        case .retry: spec.retry = try reader.readRetryPolicy(pointer, spec.retry)
+        case .retry: spec.retry = try reader.readRetryPolicy(at: jsonPointer, defaults: spec.retry)
         case .timeout:
-            let timeout = try reader.readDuration(pointer, upTo: Limits.timeoutSeconds, allowsZero: false)
+            let timeout = try reader.readSecondsAsMilliseconds(
+                at: jsonPointer, maxSeconds: Limits.timeoutSeconds, allowsZero: false)
             if let timeout { spec.timeout = UInt32(timeout) }
-        case .delay: spec.delay = try reader.readDuration(pointer, upTo: Limits.horizonSeconds) ?? spec.delay
-        case .runAt: runAt = try reader.readTimestamp(pointer)
+        case .delay:
+            spec.delay =
+                try reader.readSecondsAsMilliseconds(at: jsonPointer, maxSeconds: Limits.horizonSeconds) ?? spec.delay
+        case .runAt: runAt = try reader.readTimestamp(at: jsonPointer)
         case .expiresIn:
-            spec.expiry = try reader.readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false)
-        case .expiresAt: expiresAt = try reader.readTimestamp(pointer)
-        case .delivery: spec.delivery = try reader.readEnumCase(pointer, \.name) ?? spec.delivery
+            spec.expiry = try reader.readSecondsAsMilliseconds(
+                at: jsonPointer, maxSeconds: Limits.horizonSeconds, allowsZero: false)
+        case .expiresAt: expiresAt = try reader.readTimestamp(at: jsonPointer)
+        case .delivery: spec.delivery = try reader.readEnumCase(at: jsonPointer, nameOfCase: \.name) ?? spec.delivery
         case .resultTTL:
-            let ttl = try reader.readDuration(pointer, upTo: Limits.horizonSeconds, allowsZero: false)
+            let ttl = try reader.readSecondsAsMilliseconds(
+                at: jsonPointer, maxSeconds: Limits.horizonSeconds, allowsZero: false)
             spec.resultTTL = ttl ?? spec.resultTTL
-        case .metadata: try readMetadata(pointer)
-        case .dependsOn: try readDependsOn(pointer)
+        case .metadata: try readMetadata(at: jsonPointer)
+        case .dependsOn: try readDependencies(at: jsonPointer)
         case .onDependencyFailure:
-            spec.dependencies.onFailure = try reader.readEnumCase(pointer, \.name) ?? spec.dependencies.onFailure
-        case .idempotencyKey: try idempotencyFields.readKey(pointer, &reader)
-        case .idempotencyWindow: try idempotencyFields.readWindow(pointer, &reader)
-        case .orderingKey: spec.orderingKey = try reader.readTaskKey(pointer)
-        case .fairnessKey: spec.fairnessKey = try reader.readBoundedString(pointer, upTo: Limits.fairnessKeyBytes)
-        case .callbackURL: spec.callbackURL = try reader.readURL(pointer)
-        case .submittedBy: spec.submittedBy = try reader.readBoundedString(pointer, upTo: Limits.submitterBytes)
-        case .unique: unique = try reader.readUnique(pointer)
+            spec.dependencies.onFailure =
+                try reader.readEnumCase(at: jsonPointer, nameOfCase: \.name) ?? spec.dependencies.onFailure
+        case .idempotencyKey: try idempotencyFields.readKey(at: jsonPointer, from: &reader)
+        case .idempotencyWindow: try idempotencyFields.readWindow(at: jsonPointer, from: &reader)
+        case .orderingKey: spec.orderingKey = try reader.readIdempotencyOrOrderingKey(at: jsonPointer)
+        case .fairnessKey:
+            spec.fairnessKey = try reader.readBoundedString(at: jsonPointer, maxBytes: Limits.fairnessKeyBytes)
+        case .callbackURL: spec.callbackURL = try reader.readURL(at: jsonPointer)
+        case .submittedBy:
+            spec.submittedBy = try reader.readBoundedString(at: jsonPointer, maxBytes: Limits.submitterBytes)
+        case .unique: unique = try reader.readUniqueField(at: jsonPointer)
         }
     }
 }

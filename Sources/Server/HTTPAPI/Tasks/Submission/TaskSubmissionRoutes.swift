@@ -51,14 +51,15 @@ extension API {
     /// Handles `POST /api/tasks`: parses and submits one task, and optionally waits for the task to finish.
     func handleSubmitTask(_ request: APIRequest) async throws -> Response {
         let query = try request.parseQuery(allowing: ["wait"])
-        let wait = try RequestedWait.parse(query: query["wait"], prefer: request.headers[values: .prefer])
+        let wait = try RequestedWait.parse(
+            waitParameter: query["wait"], preferHeaders: request.headers[values: .prefer])
         let key = try idempotencyKey(from: request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
-        var spec = try parseSubmission(request.body, key)
+        var spec = try parseSubmission(request.body, idempotencyKey: key)
         TraceParent(of: request.headers)?.addToMetadata(of: &spec)
         caller?.applyIdentity(to: &spec)
-        if restrictedToken != nil, let problem = await patternViolation(in: spec) { throw problem }
-        try await declareTypes(of: request)
+        if restrictedToken != nil, let problem = await tokenRestrictionProblem(for: spec) { throw problem }
+        try await registerDeclaredTaskTypes(in: request)
         let outcomes = await submitTasks([spec], requestBody: request.body)
         guard case .accepted(let accepted) = outcomes.first else {
             guard case .rejected(let rejection) = outcomes.first else {
@@ -70,21 +71,25 @@ extension API {
             throw submissionProblem(for: rejection, taskType: spec.type)
         }
         var headers: HTTPFields = [.location: "/api/tasks/\(accepted.id)"]
-        wait?.addPreferenceApplied(to: &headers)
+        wait?.addPreferenceAppliedHeader(to: &headers)
         if accepted.isRepeated { headers[.idempotentReplayed] = "true" }
         if let wait {
             if wait.duration > keepAliveInterval * 3 {
-                // The status code depends on whether the task finishes, so it is sent as late as proxies tolerate.
+                // The status code depends on whether the task finishes, so delay sending it for as long as proxies
+                // tolerate silence.
                 let early = jsonResponse(
                     AcceptedDocument(accepted, of: spec), status: accepted.isRepeated ? .ok : .accepted,
                     headers: headers)
                 request.allowEarlyResponse(with: early, afterKeepAliveIntervals: 3)
             }
-            switch await fetchTask(accepted.id, wait, request) {
+            switch await fetchTask(accepted.id, wait: wait, for: request) {
             case .found(let task) where task.status.isFinal:
-                return jsonResponse(TaskDocument(task), headers: headers, reserving: estimatedDocumentSize(of: task))
-            case .archived(let document): return try archivedDocumentResponse(document, accepted.id, headers)
-            // The task was accepted, even if its current state is unavailable.
+                return jsonResponse(
+                    TaskDocument(task), headers: headers, reservingBytes: estimatedDocumentSize(of: task))
+            case .archived(let document):
+                return try archivedDocumentResponse(document, taskID: accepted.id, headers: headers)
+            // Fall back to the "accepted" response, because the task was accepted even if its final state is
+            // unavailable.
             case .found, .unknown, .expired, .unavailable: break
             }
         }
@@ -92,37 +97,40 @@ extension API {
             return jsonResponse(AcceptedDocument(accepted, of: spec), status: .accepted, headers: headers)
         }
         var repeated = accepted
-        switch await fetchTask(accepted.id, nil, request) {
+        switch await fetchTask(accepted.id, wait: nil, for: request) {
         case .found(let task) where task.status.isFinal:
-            return jsonResponse(TaskDocument(task), headers: headers, reserving: estimatedDocumentSize(of: task))
+            return jsonResponse(TaskDocument(task), headers: headers, reservingBytes: estimatedDocumentSize(of: task))
         case .found(let task): repeated.status = task.status
-        case .archived(let document): return try archivedDocumentResponse(document, accepted.id, headers)
-        // The task was accepted earlier, even if its current state is unavailable.
+        case .archived(let document):
+            return try archivedDocumentResponse(document, taskID: accepted.id, headers: headers)
+        // Fall back to the "accepted" response, because the earlier request was accepted even if the task cannot be
+        // found.
         case .unknown, .expired, .unavailable: break
         }
         return jsonResponse(AcceptedDocument(repeated, of: spec), headers: headers)
     }
 
-    /// Returns the value of the `Idempotency-Key` header. The value can be a quoted string (RFC 9651), as the IETF
-    /// draft specifies, or the bare key that most clients send.
+    /// Returns the value of the `Idempotency-Key` header, or nil if the header is absent. The value can be a quoted
+    /// string (RFC 9651), as the IETF draft specifies, or the bare key that most clients send.
     func idempotencyKey(from request: APIRequest) throws(Problem) -> String? {
         guard var key = request.headers[.idempotencyKey] else { return nil }
         if key.utf8.count >= 2, key.hasPrefix("\""), key.hasSuffix("\"") { key = String(key.dropFirst().dropLast()) }
         guard (1...Limits.keyBytes).contains(key.utf8.count) else {
             throw Problem.invalid(
-                "Idempotency-Key", "must be 1 to \(Limits.keyBytes) bytes long, got \(key.utf8.count)")
+                at: "Idempotency-Key", "must be 1 to \(Limits.keyBytes) bytes long, got \(key.utf8.count)")
         }
         return key
     }
 
-    private func parseSubmission(_ body: [UInt8], _ key: String?) throws(Problem) -> TaskSpec {
+    private func parseSubmission(_ body: [UInt8], idempotencyKey key: String?) throws(Problem) -> TaskSpec {
         let outcome: SubmissionParser.Outcome
         do {
             var parser = JSONPullParser(body)
-            outcome = try SubmissionParser.parse(&parser, now: clock(), key: key, settings: service.settings.lastSeen)
-            try parser.expectEndOfInput()
+            outcome = try SubmissionParser.parse(
+                &parser, now: clock(), idempotencyKey: key, settings: service.settings.lastSeen)
+            try parser.requireEndOfInput()
         } catch {
-            throw Problem.malformed(error)
+            throw Problem.malformedJSON(error)
         }
         switch outcome {
         case .spec(let spec): return spec
@@ -133,7 +141,7 @@ extension API {
     func rejectIdempotencyKeyHeader(in request: APIRequest) throws(Problem) {
         guard request.headers[.idempotencyKey] == nil else {
             throw Problem.invalid(
-                "Idempotency-Key", "is not allowed on a batch; set \"idempotency_key\" on each task instead")
+                at: "Idempotency-Key", "is not allowed on a batch; set \"idempotency_key\" on each task instead")
         }
     }
 
@@ -161,8 +169,8 @@ extension API {
                 "queue \(quoted(queue)) is full\(limit.text); try again in \(retryAfter)s",
                 headers: [.retryAfter: String(retryAfter)])
         case .unavailable(let reason): .unavailable(reason)
-        case .unknownNestedType(let type, let nearest): .unknownTaskType(type, nearest: nearest, at: "/payload")
-        case .unknownTaskType(let nearest): .unknownTaskType(taskType, nearest: nearest, at: "/task_type")
+        case .unknownNestedType(let type, let nearest): .unknownTaskType(type, closestMatch: nearest, at: "/payload")
+        case .unknownTaskType(let nearest): .unknownTaskType(taskType, closestMatch: nearest, at: "/task_type")
         case .unknownParents(let positions):
             Problem(
                 .invalidInput, "the task depends on tasks that do not exist; nothing was accepted",
@@ -189,7 +197,7 @@ extension API {
                 .olderMember,
                 "\(node) runs an older version that does not support this request; upgrade it first; nothing was changed"
             )
-        case .late: .invalid("/expires_at", SubmissionParser.notInFutureMessage(at: clock()))
+        case .late: .invalid(at: "/expires_at", SubmissionParser.timeMustBeInFutureMessage(now: clock()))
         case .keyPending:
             Problem(
                 .keyPending,

@@ -36,8 +36,8 @@ struct CSVReader {
     /// Whether all fields of the current record are blank.
     var isBlank: Bool { content.allSatisfy(Self.isBlank) }
 
-    /// Returns whether all fields from index `field` on are blank.
-    func isBlank(from field: Int) -> Bool {
+    /// Returns whether the current record's field at index `field` and all later fields are blank.
+    func areFieldsBlank(fromIndex field: Int) -> Bool {
         field >= ends.count || content[(field == 0 ? 0 : ends[field - 1])...].allSatisfy(Self.isBlank)
     }
 
@@ -59,20 +59,20 @@ struct CSVReader {
         }
     }
 
-    func fieldText(at field: Int) throws(HandlerError) -> String {
+    func fieldText(atIndex field: Int) throws(HandlerError) -> String {
         guard let text = String(validating: self[field], as: UTF8.self) else {
             throw invalidRecordError("is not valid UTF-8")
         }
         return text
     }
 
-    func invalidRecordError(_ what: String) -> HandlerError {
-        .invalidPayload("\(location): the record on line \(recordStartLine) \(what)")
+    func invalidRecordError(_ problem: String) -> HandlerError {
+        .invalidPayload("\(location): the record on line \(recordStartLine) \(problem)")
     }
 
     // MARK: Reading
 
-    private mutating func peek() throws(HandlerError) -> UInt8? {
+    private mutating func peekByte() throws(HandlerError) -> UInt8? {
         while position == chunk.count {
             guard let next = try input.nextUTF8Chunk() else { return nil }
             (chunk, position) = (next, 0)
@@ -84,14 +84,14 @@ struct CSVReader {
 
     /// Skips a line ending, if one follows.
     private mutating func skipLineEnd() throws(HandlerError) {
-        guard let byte = try peek(), Self.isLineEnd(byte) else { return }
+        guard let byte = try peekByte(), Self.isLineEnd(byte) else { return }
         position += 1
         line += 1
-        if byte == UInt8(ascii: "\r"), try peek() == UInt8(ascii: "\n") { position += 1 }
+        if byte == UInt8(ascii: "\r"), try peekByte() == UInt8(ascii: "\n") { position += 1 }
     }
 
     mutating func skipLine() throws(HandlerError) {
-        while let byte = try peek(), !Self.isLineEnd(byte) { position += 1 }
+        while let byte = try peekByte(), !Self.isLineEnd(byte) { position += 1 }
         try skipLineEnd()
     }
 
@@ -99,16 +99,16 @@ struct CSVReader {
     mutating func advanceToNextRecord() throws(HandlerError) -> Bool {
         content.removeAll(keepingCapacity: true)
         ends.removeAll(keepingCapacity: true)
-        while Self.isLineEnd(try peek()) { try skipLineEnd() }
-        guard try peek() != nil else { return false }
+        while Self.isLineEnd(try peekByte()) { try skipLineEnd() }
+        guard try peekByte() != nil else { return false }
         recordStartLine = line
         while true {
-            if try peek() == UInt8(ascii: "\"") { try readQuotedField() } else { try readUnquotedField() }
+            if try peekByte() == UInt8(ascii: "\"") { try readQuotedField() } else { try readUnquotedField() }
             ends.append(content.count)
             guard ends.count <= HandlerLimits.dataColumns else {
                 throw invalidRecordError("has more than \(HandlerLimits.dataColumns) fields")
             }
-            guard try peek() == delimiter else { break }
+            guard try peekByte() == delimiter else { break }
             position += 1
         }
         try skipLineEnd()
@@ -135,7 +135,7 @@ struct CSVReader {
 
     private mutating func readUnquotedField() throws(HandlerError) {
         let delimiter = delimiter
-        while let byte = try peek(), byte != delimiter, !Self.isLineEnd(byte) {
+        while let byte = try peekByte(), byte != delimiter, !Self.isLineEnd(byte) {
             try appendFieldBytes { $0 == delimiter || $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }
         }
     }
@@ -144,23 +144,23 @@ struct CSVReader {
         position += 1
         let first = content.count
         while true {
-            guard let byte = try peek() else { throw invalidRecordError("has an unclosed quote") }
+            guard let byte = try peekByte() else { throw invalidRecordError("has an unclosed quote") }
             guard byte == UInt8(ascii: "\"") else {
                 try appendFieldBytes { $0 == UInt8(ascii: "\"") }
                 continue
             }
             position += 1
-            guard try peek() == UInt8(ascii: "\"") else { break }
+            guard try peekByte() == UInt8(ascii: "\"") else { break }
             position += 1
             content.append(byte)
         }
-        // Count the line endings inside the field too: CRLF, LF and CR.
+        // Advance the line number for each line ending inside the quoted field: CRLF, LF or CR.
         var isAfterReturn = false
         for byte in content[first...] {
             if byte == UInt8(ascii: "\r") || byte == UInt8(ascii: "\n") && !isAfterReturn { line += 1 }
             isAfterReturn = byte == UInt8(ascii: "\r")
         }
-        let next = try peek()
+        let next = try peekByte()
         guard next == nil || next == delimiter || Self.isLineEnd(next) else {
             throw invalidRecordError(
                 "has characters after a closing quote; escape a quote inside a field by doubling it")
@@ -169,15 +169,15 @@ struct CSVReader {
 }
 
 extension CSVReader {
-    /// Returns a reader positioned at the first record. The delimiter is `delimiter` if given, else the one declared in
-    /// a first line such as `sep=;`, else the one that `DelimiterDetector` finds.
+    /// Returns a reader positioned at the first record. If `delimiter` is nil, the reader uses the delimiter that a
+    /// first line such as `sep=;` declares, or otherwise the one that `DelimiterDetector` finds.
     static func open(
-        _ input: TextInput, delimiter: UInt8?, skipping lines: Int, at location: String
+        _ input: TextInput, delimiter: UInt8?, skippingLines lines: Int, errorLocation location: String
     ) throws(HandlerError) -> CSVReader {
         var reader = CSVReader(input, delimiter: delimiter ?? UInt8(ascii: ","), at: location)
         for _ in 0..<lines { try reader.skipLine() }
         var head = reader
-        _ = try head.peek()
+        _ = try head.peekByte()
         var bytes = head.chunk[head.position...]
         while bytes.count < HandlerLimits.dialectBytes, let next = try head.input.nextUTF8Chunk() { bytes += next }
         if bytes.starts(with: "sep=".utf8), bytes.count >= 6, isLineEnd(bytes[bytes.startIndex + 5]) {
@@ -188,7 +188,8 @@ extension CSVReader {
         if delimiter != nil { return reader }
         let isWhole = bytes.count < HandlerLimits.dialectBytes
         let start = Array(bytes.prefix(HandlerLimits.dialectBytes))
-        return reader.withDelimiter(try DelimiterDetector.detectDelimiter(of: start, isWhole: isWhole, at: location))
+        return reader.withDelimiter(
+            try DelimiterDetector.detectDelimiter(in: start, isEntireInput: isWhole, errorLocation: location))
     }
 
     private func withDelimiter(_ delimiter: UInt8) -> CSVReader {

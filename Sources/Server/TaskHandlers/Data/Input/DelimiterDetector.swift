@@ -5,16 +5,18 @@ enum DelimiterDetector {
     /// The candidate delimiters. Tabs and vertical bars rarely occur in ordinary text.
     private static let delimiters = Array(",;\t|".utf8)
 
-    /// Returns the delimiter that splits every sampled record into as many fields as the first record, and into more
-    /// than one. Extra blank fields are allowed.
+    /// Returns the delimiter that splits all sampled records into the same number of fields, which must be more than
+    /// one. Extra blank fields are allowed.
     ///
     /// Throws if several delimiters fit, as when all lines look like `a, b;c`. If none fits, returns the delimiter that
-    /// gives the most records the same field count, so that an error can point to the other records.
-    static func detectDelimiter(of head: [UInt8], isWhole: Bool, at location: String) throws(HandlerError) -> UInt8 {
+    /// gives the most records the same field count, so that a later error can point to the other records.
+    static func detectDelimiter(in leadingBytes: [UInt8], isEntireInput: Bool, errorLocation location: String)
+        throws(HandlerError) -> UInt8
+    {
         var fitting: [UInt8] = []
         var best = (delimiter: UInt8(ascii: ","), share: 0)
         for delimiter in delimiters {
-            let counts = sampleRecords(head, delimiter, isWhole: isWhole)
+            let counts = parseSampleRecords(in: leadingBytes, delimiter: delimiter, isEntireInput: isEntireInput)
             guard let first = counts.first else { continue }
             if first.fields > 1, counts.allSatisfy({ $0.filled <= first.fields && $0.fields >= first.fields }) {
                 fitting.append(delimiter)
@@ -28,7 +30,9 @@ enum DelimiterDetector {
         if fitting.contains(UInt8(ascii: "\t")) { return UInt8(ascii: "\t") }
         // Prefer a delimiter that does not split inside quotes, as in `x;"a, b"`.
         let whole = fitting.filter { delimiter in
-            sampleRecords(head, delimiter, isWhole: isWhole).allSatisfy { !$0.hasLooseQuote }
+            parseSampleRecords(in: leadingBytes, delimiter: delimiter, isEntireInput: isEntireInput).allSatisfy {
+                !$0.hasLooseQuote
+            }
         }
         if whole.count == 1 { fitting = whole }
         guard fitting.count > 1 else { return fitting.first ?? best.delimiter }
@@ -48,28 +52,29 @@ enum DelimiterDetector {
 
         init(_ reader: CSVReader) {
             fields = reader.fieldCount
-            filled = (1...fields).last { !reader.isBlank(from: $0 - 1) } ?? 0
+            filled = (1...fields).last { !reader.areFieldsBlank(fromIndex: $0 - 1) } ?? 0
             hasLooseQuote = (0..<fields).contains { field in
                 !reader[field].count(where: { $0 == UInt8(ascii: "\"") }).isMultiple(of: 2)
             }
         }
     }
 
-    /// Parses the first records of `head` with `delimiter`. Returns an empty array if the complete input cannot be
-    /// parsed with it.
-    private static func sampleRecords(_ head: [UInt8], _ delimiter: UInt8, isWhole: Bool) -> [Record] {
+    /// Parses the first records of `leadingBytes` with `delimiter`. Returns an empty array if `isEntireInput` is true
+    /// and parsing fails.
+    private static func parseSampleRecords(in leadingBytes: [UInt8], delimiter: UInt8, isEntireInput: Bool) -> [Record]
+    {
         var counts: [Record] = []
         do {
-            var reader = CSVReader(try TextInput(.bytes(head), .utf8, at: ""), delimiter: delimiter, at: "")
+            var reader = CSVReader(try TextInput(.bytes(leadingBytes), .utf8, at: ""), delimiter: delimiter, at: "")
             while counts.count <= HandlerLimits.dialectRecords, try reader.advanceToNextRecord() {
                 if reader.isBlank { continue }
                 counts.append(Record(reader))
             }
             // Ignore the last record, which may be incomplete, unless it is the only one.
-            if !isWhole, counts.count > 1 { counts.removeLast() }
+            if !isEntireInput, counts.count > 1 { counts.removeLast() }
         } catch {
-            // Dropped: a quote may close after the sample, or another delimiter fits better.
-            if isWhole { return [] }
+            // Dropped: a CSV parsing error; either the sample ends inside a quote, or this delimiter is wrong.
+            if isEntireInput { return [] }
         }
         return counts
     }

@@ -2,15 +2,18 @@ import ApusTaskExecution
 
 /// Builds a table from JSON objects.
 ///
-/// Strings go through the same type inference as CSV fields, so they compare and add up as the numbers, dates or times they spell.
-/// They remain strings unless `types` converts them: the author of `"12345"` chose not to write a number.
+/// Strings go through the same type inference as CSV fields, so a string that represents a number, date or time is
+/// compared and summed as that value. The cells remain strings unless the query's `types` option converts them, because
+/// a quoted value such as `"12345"` was deliberately not written as a number.
 enum JSONTable {
     private static let location = "the JSON input"
 
     /// Returns the rows of a JSON input: one array, one object per line, or the arrays at `recordPath` in each
     /// document.
     static func rows(in documents: [OrderedJSON], recordPath: String?) throws(HandlerError) -> [OrderedJSON] {
-        let hint = documents.first.flatMap(pathOfRecords).map { "set \"record_path\": \"\($0)\" in payload.input" }
+        let hint = documents.first.flatMap(pathOfFirstObjectArray).map {
+            "set \"record_path\": \"\($0)\" in payload.input"
+        }
         guard let recordPath else {
             if documents.count == 1, case .array(let rows) = documents[0] { return rows }
             if let hint {
@@ -34,7 +37,8 @@ enum JSONTable {
         return rows
     }
 
-    /// Returns the value at a dot-separated path of member names. A name may itself contain dots.
+    /// Returns the value at a dot-separated path of member names, or nil if there is none. A name may itself contain
+    /// dots.
     private static func value(at path: Substring, in document: OrderedJSON) -> OrderedJSON? {
         guard case .object(let members) = document else { return nil }
         for member in members {
@@ -49,46 +53,48 @@ enum JSONTable {
     }
 
     /// Returns the path of the first array of objects inside an object, or nil if there is none.
-    private static func pathOfRecords(in document: OrderedJSON) -> String? {
+    private static func pathOfFirstObjectArray(in document: OrderedJSON) -> String? {
         guard case .object(let members) = document else { return nil }
         for member in members {
             if case .array(let elements) = member.value, case .object? = elements.first { return member.name }
-            if let rest = pathOfRecords(in: member.value) { return "\(member.name).\(rest)" }
+            if let rest = pathOfFirstObjectArray(in: member.value) { return "\(member.name).\(rest)" }
         }
         return nil
     }
 
     /// Builds a table from JSON objects.
     ///
-    /// - Parameter wanted: The names of the columns that the query uses, or nil for all. Other columns are not
+    /// - Parameter wantedColumns: The names of the columns that the query uses, or nil for all. Other columns are not
     ///   converted.
     static func makeTable(
-        of rows: ArraySlice<OrderedJSON>, _ typing: ColumnTyping, wanted: Set<String>?, _ flag: CancellationFlag
+        of rows: ArraySlice<OrderedJSON>, _ typing: ColumnTyping, wantedColumns: Set<String>?,
+        _ cancellation: CancellationFlag
     ) throws -> Table {
-        var (names, cells) = try transposed(rows, flag)
+        var (names, cells) = try columnsOfCells(from: rows, cancellation: cancellation)
         var totalRows = TotalRows()
         for row in 0..<rows.count {
-            totalRows.recordIfTotalRow(row: row + 1, fieldCount: cells.count) {
+            totalRows.recordIfTotalRow(rowNumber: row + 1, fieldCount: cells.count) {
                 Array(cells[$0][row].spelling.utf8)[...]
             }
         }
-        func columnTallies(_ wanted: Set<String>?) throws -> [ColumnTally] {
+        func columnTallies(_ wantedColumns: Set<String>?) throws -> [ColumnTally] {
             try zip(names, cells).map {
-                try tallyCells($1, into: typing.makeTally(for: $0, wanted: wanted), typing, flag)
+                try tallyCells(
+                    $1, into: typing.makeTally(forColumnNamed: $0, wantedColumns: wantedColumns), typing, cancellation)
             }
         }
-        var columns = try typing.inferColumns(of: try columnTallies(wanted)) { try columnTallies(nil) }
-        for index in columns.indices where wanted?.contains(names[index]) ?? true {
-            try convert(&cells[index], of: columns[index], typing, flag)
+        var columns = try typing.inferColumns(from: try columnTallies(wantedColumns)) { try columnTallies(nil) }
+        for index in columns.indices where wantedColumns?.contains(names[index]) ?? true {
+            try applyDeclaredType(to: &cells[index], of: columns[index], typing: typing, cancellation: cancellation)
             if typing.types[names[index]] == nil {
-                columns[index] = mergedColumn(of: cells[index], inferred: columns[index])
+                columns[index] = combinedColumn(ofTypedCells: cells[index], inferredFromStrings: columns[index])
             }
         }
         return Table(columns: columns, cells: cells, rowCount: rows.count, totalRows: totalRows)
     }
 
-    /// Returns whether a cell is interpreted by its spelling. A JSON number is unambiguous, unless its column has
-    /// another declared type.
+    /// Returns whether a cell's text must be parsed to determine its value. This is true for strings, and for booleans
+    /// and numbers whose column has a different declared type.
     private static func shouldParseCellText(_ cell: Cell, as type: ColumnType?) -> Bool {
         switch cell {
         case .null: false
@@ -99,20 +105,23 @@ enum JSONTable {
     }
 
     private static func tallyCells(
-        _ cells: [Cell], into empty: ColumnTally, _ typing: ColumnTyping, _ flag: CancellationFlag
+        _ cells: [Cell], into emptyTally: ColumnTally, _ typing: ColumnTyping, _ cancellation: CancellationFlag
     ) throws -> ColumnTally {
-        guard empty.isWanted else { return empty }
-        var tally = empty
+        guard emptyTally.isWanted else { return emptyTally }
+        var tally = emptyTally
         for (row, cell) in cells.enumerated() where shouldParseCellText(cell, as: tally.type) {
-            if let field = typing.nonMissingValue(Array(cell.spelling.utf8)[...]) { tally.add(field, row: row + 1) }
-            if row % 1024 == 0 { try flag.throwIfCancelled() }
+            if let field = typing.nonMissingValue(Array(cell.spelling.utf8)[...]) {
+                tally.addField(field, rowNumber: row + 1)
+            }
+            if row % 1024 == 0 { try cancellation.throwIfCancelled() }
         }
         return tally
     }
 
-    /// Replaces the values listed in `missing` with null, and converts the others to the column's declared type.
-    private static func convert(
-        _ cells: inout [Cell], of column: Column, _ typing: ColumnTyping, _ flag: CancellationFlag
+    /// Replaces the values listed in `typing.missing` with null, and converts the other cells to the column's declared
+    /// type.
+    private static func applyDeclaredType(
+        to cells: inout [Cell], of column: Column, typing: ColumnTyping, cancellation: CancellationFlag
     ) throws {
         let type = typing.types[column.name]
         guard type != nil || !typing.missing.isEmpty else { return }
@@ -122,26 +131,28 @@ enum JSONTable {
             if typing.missing.contains(trimmed) || trimmed.isEmpty && type != nil && type != .text {
                 cells[row] = .null
             } else if let type, shouldParseCellText(cells[row], as: type) {
-                cells[row] = try typing.convert(text, to: type, in: column, row: row + 1, at: location)
+                cells[row] = try typing.convertCellText(
+                    text, to: type, in: column, rowNumber: row + 1, errorLocation: location)
             }
-            if row % 1024 == 0 { try flag.throwIfCancelled() }
+            if row % 1024 == 0 { try cancellation.throwIfCancelled() }
         }
     }
 
-    /// Combines the JSON types of a column's cells with what was inferred from its strings.
-    private static func mergedColumn(of cells: [Cell], inferred: Column) -> Column {
-        var column = Column(name: inferred.name, of: cells)
-        let hasOnlyNumerals = inferred.kind == .integer || inferred.kind == .number
-        let collation = hasOnlyNumerals ? Collation(format: .decimalPoint, unit: .none) : inferred.collation
+    /// Returns the metadata of a column, combining the JSON types of its cells with the formats that were inferred from
+    /// its strings.
+    private static func combinedColumn(ofTypedCells cells: [Cell], inferredFromStrings: Column) -> Column {
+        var column = Column(name: inferredFromStrings.name, of: cells)
+        let hasOnlyNumerals = inferredFromStrings.kind == .integer || inferredFromStrings.kind == .number
+        let collation = hasOnlyNumerals ? Collation(format: .decimalPoint, unit: .none) : inferredFromStrings.collation
         if column.kind == .text {
             (column.collation, column.ambiguity, column.outlier) = (
-                collation, inferred.ambiguity, inferred.outlier ?? column.outlier
+                collation, inferredFromStrings.ambiguity, inferredFromStrings.outlier ?? column.outlier
             )
         } else if column.kind == .mixed, !cells.contains(where: { if case .boolean = $0 { true } else { false } }) {
             // In a column with JSON numbers, strings are comparable only if they are blank or spell numbers without a
             // unit.
-            column.ambiguity = inferred.ambiguity
-            if inferred.kind == .empty {
+            column.ambiguity = inferredFromStrings.ambiguity
+            if inferredFromStrings.kind == .empty {
                 column.collation = Collation(format: .decimalPoint, unit: .none)
             } else if let collation, collation.format.family == .numbers, collation.unit.merged(with: .none) != nil {
                 column.collation = collation
@@ -151,8 +162,8 @@ enum JSONTable {
     }
 
     /// Converts rows to columns, ordered by their first occurrence. A field that a row lacks is null.
-    private static func transposed(
-        _ rows: ArraySlice<OrderedJSON>, _ flag: CancellationFlag
+    private static func columnsOfCells(
+        from rows: ArraySlice<OrderedJSON>, cancellation: CancellationFlag
     ) throws -> (names: [String], cells: [[Cell]]) {
         var indices: [String: Int] = [:]
         var names: [String] = []
@@ -190,7 +201,7 @@ enum JSONTable {
                         + "\(HandlerLimits.dataCells) cells; split it, or use CSV, which is streamed",
                     isRetryable: false)
             }
-            if number % 1024 == 0 { try flag.throwIfCancelled() }
+            if number % 1024 == 0 { try cancellation.throwIfCancelled() }
         }
         return (names, columns)
     }

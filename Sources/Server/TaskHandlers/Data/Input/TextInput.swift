@@ -27,7 +27,7 @@ struct TextInput: Sendable {
     init(_ content: Content, _ encoding: Encoding?, at location: String) throws(HandlerError) {
         self.content = content
         self.location = location
-        let head = try read(4096)
+        let head = try peekBytes(count: 4096)
         if head.starts(with: [0xEF, 0xBB, 0xBF]) {
             offset = 3
         } else if head.starts(with: [0xFF, 0xFE]) || head.starts(with: [0xFE, 0xFF]) {
@@ -44,16 +44,16 @@ struct TextInput: Sendable {
         }
     }
 
-    private func read(_ count: Int) throws(HandlerError) -> [UInt8] {
+    private func peekBytes(count: Int) throws(HandlerError) -> [UInt8] {
         switch content {
         case .bytes(let bytes): Array(bytes[min(offset, bytes.count)..<min(offset + count, bytes.count)])
-        case .file(let file): try file.read(count, at: offset, location)
+        case .file(let file): try file.read(byteCount: count, atOffset: offset, errorLocation: location)
         }
     }
 
     /// Returns the next chunk as UTF-8, or nil at the end. UTF-8 input is not validated.
     mutating func nextUTF8Chunk() throws(HandlerError) -> [UInt8]? {
-        var chunk = try read(HandlerLimits.inputChunkBytes)
+        var chunk = try peekBytes(count: HandlerLimits.inputChunkBytes)
         guard !chunk.isEmpty else { return nil }
         offset += chunk.count
         switch encoding {
@@ -87,8 +87,8 @@ struct TextInput: Sendable {
         }
     }
 
-    /// Reads all remaining text. Throws if it exceeds `limit` bytes.
-    mutating func readAll(upTo limit: Int) throws(HandlerError) -> [UInt8] {
+    /// Reads all remaining text as UTF-8. Throws if the text exceeds `limit` bytes.
+    mutating func readAll(maxBytes limit: Int) throws(HandlerError) -> [UInt8] {
         var bytes: [UInt8] = []
         while let chunk = try nextUTF8Chunk() {
             bytes += chunk

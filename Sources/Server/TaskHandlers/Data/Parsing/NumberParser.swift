@@ -1,8 +1,8 @@
 /// Parses numbers as people and spreadsheets write them: `1,200.50`, `1.200,50 €`, `1 200`, `1'200`, `12,34,567`,
 /// `(5.00)`, `5.00-`, `12 %`, `1,5E+03`.
 ///
-/// All digit groups must use the same separator and have three digits. In the Indian system, all groups but the last
-/// have two.
+/// All digit groups must use the same separator, and each group after the first must have three digits. In the Indian
+/// numbering system, the groups between the first and the last have two digits.
 enum NumberParser {
     /// A number split into its prefix, its digits with separators, and its suffix.
     private struct Form {
@@ -10,15 +10,15 @@ enum NumberParser {
         var body: ArraySlice<UInt8>
         var after: ArraySlice<UInt8>
 
-        init?(_ bytes: [UInt8], _ decimal: UInt8) {
+        init?(_ bytes: [UInt8], _ decimalSeparator: UInt8) {
             guard var first = bytes.firstIndex(where: TokenizedText.isDigit),
                 let last = bytes.lastIndex(where: TokenizedText.isDigit)
             else { return nil }
             // Include a leading decimal separator, as in `.5`.
-            if first > 0, bytes[first - 1] == decimal { first -= 1 }
+            if first > 0, bytes[first - 1] == decimalSeparator { first -= 1 }
             (before, body, after) = (bytes[..<first], bytes[first...last], bytes[(last + 1)...])
             // Skip a trailing decimal separator, as in `5.`, or in `5,-` for an amount without cents.
-            if after.first == decimal {
+            if after.first == decimalSeparator {
                 after = after.dropFirst()
                 if body.allSatisfy(TokenizedText.isDigit) || after.first == UInt8(ascii: "-") {
                     after = after.drop { $0 == UInt8(ascii: "-") }
@@ -27,20 +27,23 @@ enum NumberParser {
         }
     }
 
-    static func parse(_ text: TokenizedText, decimal: UInt8) -> ParsedValue? {
-        guard let form = Form(text.bytes, decimal), let digits = normalizedDigits(form.body, decimal),
-            let (isNegative, unit) = parseSignAndUnit(form.before, form.after),
+    static func parse(_ text: TokenizedText, decimalSeparator: UInt8) -> ParsedValue? {
+        guard let form = Form(text.bytes, decimalSeparator),
+            let digits = unsignedJSONNumber(from: form.body, decimalSeparator: decimalSeparator),
+            let (isNegative, unit) = parseSignAndUnit(textBeforeNumber: form.before, textAfterNumber: form.after),
             let value = Cell(number: ((isNegative ? [UInt8(ascii: "-")] : []) + digits)[...])
         else { return nil }
         return ParsedValue(value: value, unit: unit)
     }
 
     /// Converts digits with separators to an unsigned JSON number. Returns nil if they are malformed.
-    private static func normalizedDigits(_ body: ArraySlice<UInt8>, _ decimal: UInt8) -> [UInt8]? {
+    private static func unsignedJSONNumber(from body: ArraySlice<UInt8>, decimalSeparator: UInt8) -> [UInt8]? {
         let halves = body.split(omittingEmptySubsequences: false) { $0 | 0x20 == UInt8(ascii: "e") }
         guard halves.count <= 2 else { return nil }
-        let parts = halves[0].split(separator: decimal, omittingEmptySubsequences: false)
-        guard parts.count <= 2, let whole = integerDigits(parts[0], decimal) else { return nil }
+        let parts = halves[0].split(separator: decimalSeparator, omittingEmptySubsequences: false)
+        guard parts.count <= 2, let whole = integerDigits(of: parts[0], decimalSeparator: decimalSeparator) else {
+            return nil
+        }
         var digits = Array(whole.drop { $0 == UInt8(ascii: "0") })
         if digits.isEmpty { digits = [UInt8(ascii: "0")] }
         if parts.count == 2 {
@@ -57,9 +60,9 @@ enum NumberParser {
 
     /// Returns the digits of the integer part without group separators, or nil if the grouping is invalid. The result
     /// is empty for `.5`.
-    private static func integerDigits(_ text: ArraySlice<UInt8>, _ decimal: UInt8) -> [UInt8]? {
+    private static func integerDigits(of text: ArraySlice<UInt8>, decimalSeparator: UInt8) -> [UInt8]? {
         guard let separator = text.first(where: { !TokenizedText.isDigit($0) }) else { return Array(text) }
-        let other = decimal == UInt8(ascii: ",") ? UInt8(ascii: ".") : UInt8(ascii: ",")
+        let other = decimalSeparator == UInt8(ascii: ",") ? UInt8(ascii: ".") : UInt8(ascii: ",")
         guard [other, UInt8(ascii: "'"), UInt8(ascii: " ")].contains(separator) else { return nil }
         let groups = text.split(separator: separator, omittingEmptySubsequences: false)
         let isIndian = separator == UInt8(ascii: ",") && groups.count > 2 && groups[1].count == 2
@@ -74,7 +77,7 @@ enum NumberParser {
     }
 
     /// Returns whether the point in a JSON number could also be a thousands separator, as in `1.234`.
-    static func hasAmbiguousPoint(_ numeral: ArraySlice<UInt8>) -> Bool {
+    static func pointMayBeThousandsSeparator(in numeral: ArraySlice<UInt8>) -> Bool {
         let digits = numeral.first == UInt8(ascii: "-") ? numeral.dropFirst() : numeral
         return (5...7).contains(digits.count) && digits.first != UInt8(ascii: "0")
             && digits[digits.endIndex - 4] == UInt8(ascii: ".")
@@ -85,7 +88,7 @@ enum NumberParser {
     // MARK: Signs and units
 
     private static func parseSignAndUnit(
-        _ before: ArraySlice<UInt8>, _ after: ArraySlice<UInt8>
+        textBeforeNumber before: ArraySlice<UInt8>, textAfterNumber after: ArraySlice<UInt8>
     ) -> (isNegative: Bool, unit: ParsedValue.Unit)? {
         if before.isEmpty, after.isEmpty { return (false, .none) }
         let isSpaceSeparated = after.first == 0x20
@@ -133,7 +136,8 @@ enum NumberParser {
             && text.allSatisfy { isLetter($0) || "/.%".utf8.contains($0) }
     }
 
-    /// Returns whether values with this unit are certainly numbers, even in a column that also has other units.
+    /// Returns whether `unit` is a currency, a well-known unit such as `%`, or absent. A value with such a unit counts
+    /// as a number even if its column also has other units.
     static func isKnownUnit(_ unit: ParsedValue.Unit) -> Bool {
         switch unit {
         case .none, .currency: true
@@ -143,7 +147,8 @@ enum NumberParser {
         }
     }
 
-    /// Percentages, credit and debit markers, and abbreviations for large numbers.
+    /// The unit suffixes that always indicate a number: percentages, credit and debit markers, and abbreviations for
+    /// large numbers.
     private static let knownUnits = Set(
         "% ‰ cr dr k m b t mn bn tn mio mio. mrd mrd. tsd. million billion".split(separator: " ").map(String.init))
 

@@ -19,7 +19,7 @@ struct ParsedDate: Sendable {
     static let days = ParsedValue.Unit.other("days")
 
     private var year = 0
-    /// The month, or the number of the period if `precision` is `part`.
+    /// The month (1 to 12), or the number of the quarter, week or other period if `precision` is `.part`.
     private var month = 1
     private var day = 1
     private var precision = Precision.day
@@ -30,13 +30,15 @@ struct ParsedDate: Sendable {
     private let firstYear: Int?
     private var hasAmbiguousCentury = false
 
-    /// - Parameter order: The date format that determines the order of day, month and year.
-    init?(_ text: TokenizedText, _ order: ValueFormat, firstYear: Int? = nil) {
+    /// Parses a date, or returns nil if `text` is not a valid date.
+    ///
+    /// - Parameter dateOrder: The date format that determines the order of day, month and year.
+    init?(_ text: TokenizedText, _ dateOrder: ValueFormat, firstYear: Int? = nil) {
         self.firstYear = firstYear
         var parts = text.parts[...]
         guard parts.count > 1, parts[0].separator == 0 else { return nil }
         if let clock = Self.timeStartIndex(in: parts) {
-            guard parseTime(parts[clock...]) else { return nil }
+            guard tryParseTime(parts[clock...]) else { return nil }
             parts = parts[..<clock]
             if parts.last?.word == "t" { parts.removeLast() }
         }
@@ -44,7 +46,7 @@ struct ParsedDate: Sendable {
         let fillers: Set = ["st", "nd", "rd", "th", "er", "de", "of", "the"]
         parts.removeAll { fillers.contains($0.word) }
         if let first = parts.first, parts.count > 3, CalendarNames.isWeekday(first.word) { parts.removeFirst() }
-        guard parseDate(Array(parts), order), isValid else { return nil }
+        guard tryParseDate(Array(parts), dateOrder: dateOrder), isValid else { return nil }
     }
 
     /// Returns the index of the token that starts a time after the date, or nil if there is no time.
@@ -57,7 +59,7 @@ struct ParsedDate: Sendable {
 
     // MARK: Parsing
 
-    private mutating func parseTime(_ parts: ArraySlice<TokenizedText.Part>) -> Bool {
+    private mutating func tryParseTime(_ parts: ArraySlice<TokenizedText.Part>) -> Bool {
         var parts = parts
         if let last = parts.last, ["z", "utc", "gmt"].contains(last.word) {
             offset = 0
@@ -76,28 +78,30 @@ struct ParsedDate: Sendable {
         return time?.timeOfDay != nil
     }
 
-    private mutating func parseDate(_ parts: [TokenizedText.Part], _ order: ValueFormat) -> Bool {
+    private mutating func tryParseDate(_ parts: [TokenizedText.Part], dateOrder: ValueFormat) -> Bool {
         let months = parts.map { $0.word.isEmpty ? nil : CalendarNames.monthNumber(named: $0.word) }
         switch parts.count {
         case 3:
             if let name = months.firstIndex(where: { $0 != nil }) {
-                return parseNamedMonthDate(parts, monthAt: name, months[name] ?? 0)
+                return tryParseDateWithMonthName(parts, monthTokenIndex: name, monthNumber: months[name] ?? 0)
             }
-            if parts.contains(where: { !$0.word.isEmpty }) { return parsePeriod(parts) }
+            if parts.contains(where: { !$0.word.isEmpty }) { return tryParsePeriodOfYear(parts) }
             // Numeric dates, such as `1/2/2024` and `2024. 1. 2.`
             let signs = "-/. ".utf8
             guard parts[1].separator == parts[2].separator, signs.contains(parts[1].separator) else { return false }
-            let isYearFirst = parts[0].digits.count == 4 || order == .yearFirst
+            let isYearFirst = parts[0].digits.count == 4 || dateOrder == .yearFirst
             guard !isYearFirst || parts[2].digits.count != 4 else { return false }
-            let indices = isYearFirst ? (0, 1, 2) : order == .dayFirst ? (2, 1, 0) : (2, 0, 1)
-            return setDate(
+            let indices = isYearFirst ? (0, 1, 2) : dateOrder == .dayFirst ? (2, 1, 0) : (2, 0, 1)
+            return trySetDate(
                 year: parts[indices.0], month: parts[indices.1].shortNumber, day: parts[indices.2].shortNumber)
         case 2:
             if let name = months.firstIndex(where: { $0 != nil }) {
                 let other = parts[1 - name]
                 month = months[name] ?? 0
                 // `Jan 2024` and `Jan-24` are months, but `Jan 24` may be a day.
-                if other.digits.count == 4 || name == 0 && other.separator != 0x20 { return setYear(other, .month) }
+                if other.digits.count == 4 || name == 0 && other.separator != 0x20 {
+                    return trySetYear(other, precision: .month)
+                }
                 (precision, day, year) = (.dayOfYear, other.shortNumber ?? 0, 2000)
                 return name == 1
             }
@@ -107,27 +111,29 @@ struct ParsedDate: Sendable {
                 "-/.".utf8.contains(parts[1].separator)
             else { return false }
             month = number
-            return setYear(parts[yearIndex], .month)
+            return trySetYear(parts[yearIndex], precision: .month)
         default: return false
         }
     }
 
     /// Parses a date with a month name, such as `2-Apr-14`, `April 2, 2014` or `2014 Apr 2`. Returns whether it
     /// succeeded.
-    private mutating func parseNamedMonthDate(_ parts: [TokenizedText.Part], monthAt name: Int, _ month: Int) -> Bool {
+    private mutating func tryParseDateWithMonthName(
+        _ parts: [TokenizedText.Part], monthTokenIndex name: Int, monthNumber month: Int
+    ) -> Bool {
         let isYearFirst = parts[0].digits.count == 4
         guard name < 2, !isYearFirst || name == 1 else { return false }
         let day = isYearFirst ? parts[2] : parts[1 - name]
-        return setDate(year: isYearFirst ? parts[0] : parts[2], month: month, day: day.shortNumber)
+        return trySetDate(year: isYearFirst ? parts[0] : parts[2], month: month, day: day.shortNumber)
     }
 
-    private mutating func setDate(year part: TokenizedText.Part, month: Int?, day: Int?) -> Bool {
+    private mutating func trySetDate(year part: TokenizedText.Part, month: Int?, day: Int?) -> Bool {
         guard let month, let day else { return false }
         (self.month, self.day) = (month, day)
-        return setYear(part, .day)
+        return trySetYear(part, precision: .day)
     }
 
-    private mutating func setYear(_ part: TokenizedText.Part, _ precision: Precision) -> Bool {
+    private mutating func trySetYear(_ part: TokenizedText.Part, precision: Precision) -> Bool {
         guard let number = part.number, [2, 4].contains(part.digits.count) else { return false }
         if part.digits.count == 4 {
             year = number
@@ -141,13 +147,13 @@ struct ParsedDate: Sendable {
     }
 
     /// Parses a period of a year, such as `2024Q1`, `Q1 2024` or `1. Quartal 2024`. Returns whether it succeeded.
-    private mutating func parsePeriod(_ parts: [TokenizedText.Part]) -> Bool {
+    private mutating func tryParsePeriodOfYear(_ parts: [TokenizedText.Part]) -> Bool {
         guard let word = parts.firstIndex(where: { !$0.word.isEmpty }), let kind = Self.periodKinds[parts[word].word],
             let yearIndex = parts.firstIndex(where: { $0.digits.count == 4 }),
             let number = parts[3 - word - yearIndex].shortNumber, word != yearIndex
         else { return false }
         month = number
-        return (1...kind.count).contains(number) && setYear(parts[yearIndex], .part(kind.name))
+        return (1...kind.count).contains(number) && trySetYear(parts[yearIndex], precision: .part(kind.name))
     }
 
     private static let periodKinds: [String: (name: String, count: Int)] = {
@@ -160,8 +166,8 @@ struct ParsedDate: Sendable {
 
     // MARK: Value
 
-    /// Returns whether strings with the same shape as `text` sort correctly as plain text, as do `2024-02-01`,
-    /// `2024-02-01 13:05`, `2024/25` and `2024Q1`.
+    /// Returns whether dates with the same layout of digits and separators as `text` sort correctly as plain text.
+    /// Examples are `2024-02-01`, `2024-02-01 13:05`, `2024/25` and `2024Q1`.
     static func sortsLexically(_ text: [UInt8]) -> Bool {
         guard text.count > 4, text.prefix(4).allSatisfy(TokenizedText.isDigit), !TokenizedText.isDigit(text[4]) else {
             return false
@@ -170,8 +176,9 @@ struct ParsedDate: Sendable {
         return time.allSatisfy { TokenizedText.isDigit($0) || ":. TZ".utf8.contains($0) }
     }
 
-    /// Returns whether `text` is an ISO date such as `2024-02-01` whose day, at most 28, exists in every month.
-    static func isISODay(_ text: ArraySlice<UInt8>) -> Bool {
+    /// Returns whether `text` is an ISO date such as `2024-02-01` with a day of at most 28. Such a date is valid in
+    /// every month, so it needs no further check.
+    static func isISODateWithDayUpTo28(_ text: ArraySlice<UInt8>) -> Bool {
         guard text.count == 10 else { return false }
         let text = Array(text)
         guard text[4] == UInt8(ascii: "-"), text[7] == UInt8(ascii: "-") else { return false }
@@ -217,7 +224,7 @@ struct ParsedDate: Sendable {
             let (years, months) = month > 2 ? (year, month - 3) : (year - 1, month + 9)
             let days = years * 365 + years / 4 - years / 100 + years / 400 + (months * 153 + 2) / 5 + day
             let seconds = days * 86_400 + (time?.seconds ?? 0) - (offset ?? 0)
-            value = ParsedTime.exactSecondsCell(seconds: seconds, fraction: time?.fraction ?? "")
+            value = ParsedTime.exactSecondsCell(wholeSeconds: seconds, fractionDigits: time?.fraction ?? "")
             unit = precision == .dayOfYear ? .other("days of a year") : offset == nil ? Self.days : .other("instants")
         }
         return value.map { ParsedValue(value: $0, unit: unit, hasAmbiguousCentury: hasAmbiguousCentury) }
@@ -225,6 +232,6 @@ struct ParsedDate: Sendable {
 }
 
 extension TokenizedText.Part {
-    /// The token's value, if it is a number of one or two digits.
+    /// The token's value. Nil unless the token is a number of one or two digits.
     fileprivate var shortNumber: Int? { digits.count <= 2 ? number : nil }
 }

@@ -1,7 +1,7 @@
 /// A time of day or a duration parsed from text, such as `9:05`, `13:05:00.5`, `9:05 PM`, `14h30` or `27:30:00`.
 struct ParsedTime: Sendable {
-    /// The unit of times such as `1:30`, which can mean hours and minutes (next to `9:05:00`) or minutes and seconds
-    /// (next to `1:02:30`).
+    /// The unit of a time with only two parts, such as `1:30`. It has its own unit because such a time can mean either
+    /// hours and minutes, or minutes and seconds.
     static let twoPartUnit = ParsedValue.Unit.other("minutes")
 
     /// The hours, minutes and optional seconds. `9 PM` is stored as 21 and 0.
@@ -10,7 +10,7 @@ struct ParsedTime: Sendable {
     private(set) var fraction = ""
     private var hasMeridiem = false
 
-    /// Returns nil unless `parts` consist of exactly one time.
+    /// Parses a time from tokens. Returns nil unless the tokens form exactly one time.
     init?(_ parts: ArraySlice<TokenizedText.Part>) {
         var remaining = parts
         guard let hour = remaining.popFirst(), let first = hour.number, [0, 0x20].contains(hour.separator) else {
@@ -21,7 +21,7 @@ struct ParsedTime: Sendable {
             if part.separator == UInt8(ascii: ":"), numbers.count < 3 {
                 guard part.digits.count <= 2, number < 60 || number == 60 && numbers.count == 2 else { return nil }
                 numbers.append(number)
-            } else if Self.isFractionalSecond(part, numbers.count), fraction.isEmpty {
+            } else if Self.isFractionalSecond(part, precedingNumberCount: numbers.count), fraction.isEmpty {
                 fraction = String(decoding: part.digits, as: UTF8.self)
             } else {
                 return nil
@@ -42,7 +42,7 @@ struct ParsedTime: Sendable {
     }
 
     /// Returns whether a token is the fraction of a second, as in `30.5`, `30,5` or `30:989`.
-    private static func isFractionalSecond(_ part: TokenizedText.Part, _ count: Int) -> Bool {
+    private static func isFractionalSecond(_ part: TokenizedText.Part, precedingNumberCount count: Int) -> Bool {
         switch part.separator {
         case UInt8(ascii: "."), UInt8(ascii: ","): count > 1
         case UInt8(ascii: ":"): count == 3 && part.digits.count == 3
@@ -61,14 +61,17 @@ struct ParsedTime: Sendable {
 
     var seconds: Int { zip(numbers, [3600, 60, 1]).reduce(0) { $0 + $1.0 * $1.1 } }
 
-    /// Combines whole seconds and fraction digits into an exact number.
-    static func exactSecondsCell(seconds: Int, fraction: String) -> Cell? {
-        fraction.allSatisfy { $0 == "0" }
-            ? .integer(Int64(seconds)) : Cell(number: Array("\(seconds).\(fraction)".utf8)[...])
+    /// Combines whole seconds and the digits after the decimal point into an exact numeric cell. Returns nil if they do
+    /// not form a valid number.
+    static func exactSecondsCell(wholeSeconds: Int, fractionDigits: String) -> Cell? {
+        fractionDigits.allSatisfy { $0 == "0" }
+            ? .integer(Int64(wholeSeconds)) : Cell(number: Array("\(wholeSeconds).\(fractionDigits)".utf8)[...])
     }
 
     var parsedValue: ParsedValue? {
         let unit = hasMeridiem || numbers.count == 3 ? .other("seconds") : Self.twoPartUnit
-        return Self.exactSecondsCell(seconds: seconds, fraction: fraction).map { ParsedValue(value: $0, unit: unit) }
+        return Self.exactSecondsCell(wholeSeconds: seconds, fractionDigits: fraction).map {
+            ParsedValue(value: $0, unit: unit)
+        }
     }
 }

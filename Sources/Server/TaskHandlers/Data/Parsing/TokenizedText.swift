@@ -20,10 +20,10 @@ struct TokenizedText: Sendable {
 
     private static let maxBytes = 64
 
-    /// Returns nil if `text` contains no digit or is too long.
+    /// Splits `text` into tokens. Returns nil if `text` contains no digit or is longer than 64 bytes.
     init?(_ text: some Collection<UInt8>) {
         guard text.count <= Self.maxBytes, text.contains(where: Self.isDigit) else { return nil }
-        var bytes = text.allSatisfy { $0 < 0x80 } ? Array(text) : Self.normalize(text)
+        var bytes = text.allSatisfy { $0 < 0x80 } ? Array(text) : Self.replacingUnicodeSeparatorsWithASCII(in: text)
         while bytes.last == 0x20 || bytes.last == 0x09 { bytes.removeLast() }
         let first = bytes.prefix { $0 == 0x20 || $0 == 0x09 }.count
         bytes.removeFirst(first)
@@ -33,7 +33,7 @@ struct TokenizedText: Sendable {
 
     static func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
 
-    private static func normalize(_ text: some Collection<UInt8>) -> [UInt8] {
+    private static func replacingUnicodeSeparatorsWithASCII(in text: some Collection<UInt8>) -> [UInt8] {
         var plain = String.UnicodeScalarView()
         for scalar in String(decoding: text, as: UTF8.self).unicodeScalars {
             switch scalar {
@@ -60,27 +60,28 @@ struct TokenizedText: Sendable {
             // A date may end with a period, but with no other separator.
             guard position < bytes.count else { return [0, UInt8(ascii: ".")].contains(separator) ? parts : [] }
             let kind = isDigit(bytes[position]) ? isDigit : isLetter
-            let run = bytes[position...].prefix(while: kind)
-            position += run.count
-            appendToken(run, after: separator, to: &parts)
+            let tokenBytes = bytes[position...].prefix(while: kind)
+            position += tokenBytes.count
+            appendToken(tokenBytes, after: separator, to: &parts)
         }
     }
 
-    private static func appendToken(_ run: ArraySlice<UInt8>, after separator: UInt8, to parts: inout [Part]) {
-        let isNumber = run.first.map(isDigit) == true
-        let word = isNumber ? "" : String(decoding: run, as: UTF8.self).lowercased()
+    private static func appendToken(_ tokenBytes: ArraySlice<UInt8>, after separator: UInt8, to parts: inout [Part]) {
+        let isNumber = tokenBytes.first.map(isDigit) == true
+        let word = isNumber ? "" : String(decoding: tokenBytes, as: UTF8.self).lowercased()
         if let last = parts.last {
             // Treat `14h30` as `14:30`.
             if isNumber, separator == 0, last.word == "h", parts.count > 1, parts[parts.count - 2].digits.count <= 2 {
                 parts.removeLast()
-                return parts.append(Part(digits: Array(run), separator: UInt8(ascii: ":")))
+                return parts.append(Part(digits: Array(tokenBytes), separator: UInt8(ascii: ":")))
             }
             // Treat `9 a.m.` as `9 am`.
             if word == "m", separator == UInt8(ascii: "."), ["a", "p"].contains(last.word) {
                 return parts[parts.count - 1].word += "m"
             }
         }
-        parts.append(isNumber ? Part(digits: Array(run), separator: separator) : Part(word: word, separator: separator))
+        parts.append(
+            isNumber ? Part(digits: Array(tokenBytes), separator: separator) : Part(word: word, separator: separator))
     }
 
     private static func isLetter(_ byte: UInt8) -> Bool { byte >= 0x80 || (0x61...0x7A).contains(byte | 0x20) }

@@ -5,8 +5,8 @@ enum ValueFormat: String, CaseIterable, Sendable {
     /// Numbers with a decimal point.
     case decimalPoint = "."
     case decimalComma = ","
-    /// Dates that start with the year. The three date orders matter only if no four-digit year or month name determines
-    /// the order.
+    /// Dates in the order year, month, day. The order is used only for dates in which no four-digit year or month name
+    /// reveals it.
     case yearFirst = "ymd"
     case dayFirst = "dmy"
     case monthFirst = "mdy"
@@ -29,19 +29,19 @@ enum ValueFormat: String, CaseIterable, Sendable {
 
     /// Parses `text`, or returns nil if it is not in this format.
     ///
-    /// - Parameter firstYear: The start of the window for two-digit years (see `ParsedDate`).
-    func parse(_ text: TokenizedText, firstYear: Int? = nil) -> ParsedValue? {
+    /// - Parameter twoDigitYearStart: The first year of the 100-year window for two-digit years. Nil means 1969.
+    func parse(_ text: TokenizedText, twoDigitYearStart: Int? = nil) -> ParsedValue? {
         switch self {
-        case .decimalPoint: NumberParser.parse(text, decimal: UInt8(ascii: "."))
-        case .decimalComma: NumberParser.parse(text, decimal: UInt8(ascii: ","))
-        case .yearFirst, .dayFirst, .monthFirst: ParsedDate(text, self, firstYear: firstYear)?.parsedValue
+        case .decimalPoint: NumberParser.parse(text, decimalSeparator: UInt8(ascii: "."))
+        case .decimalComma: NumberParser.parse(text, decimalSeparator: UInt8(ascii: ","))
+        case .yearFirst, .dayFirst, .monthFirst: ParsedDate(text, self, firstYear: twoDigitYearStart)?.parsedValue
         case .time: ParsedTime(text.parts[...])?.parsedValue
         }
     }
 
     /// Returns the number by which `text` is compared or summed, or nil if it is not in this format.
-    func comparableValue(of text: String, firstYear: Int? = nil) -> Cell? {
-        TokenizedText(text.utf8).flatMap { parse($0, firstYear: firstYear)?.value }
+    func comparableValue(of text: String, twoDigitYearStart: Int? = nil) -> Cell? {
+        TokenizedText(text.utf8).flatMap { parse($0, twoDigitYearStart: twoDigitYearStart)?.value }
     }
 }
 
@@ -56,10 +56,11 @@ struct ParsedValue: Sendable {
     /// The unit of a value. The values of a column are comparable only if their units are compatible.
     enum Unit: Hashable, Sendable {
         case none
-        /// A currency. It is compatible with `none`, because accounts often show it only in the first row and in
-        /// totals.
+        /// A currency. Amounts with a currency are comparable with plain numbers, because financial tables often show
+        /// the currency only in the first row and in totals.
         case currency(String)
-        /// Any other unit, such as `%` or `km`, or the precision of a date.
+        /// A unit that is not a currency, such as `%` or `km`. For a date, the unit names its precision, such as days
+        /// or months.
         case other(String)
 
         /// Returns the common unit, or nil if the two units are incompatible.

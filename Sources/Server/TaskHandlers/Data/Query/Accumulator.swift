@@ -1,36 +1,39 @@
 /// The running state of an aggregate function. Uses constant memory, except for the median, which keeps all values.
 enum Accumulator: Sendable {
     case count(Int)
-    /// The exact sum of integers, which is nil after a 128-bit overflow, and a floating-point sum as the fallback.
+    /// The sum of an integer column: the exact sum, which becomes nil after a 128-bit overflow, and a floating-point
+    /// sum that is used in that case.
     case integers(Int128?, CompensatedSum)
     case sum(CompensatedSum)
     case mean(Int, CompensatedSum)
-    /// The smallest cell so far as written, and the value by which it is compared.
+    /// The state of `min`: the smallest cell so far as it appears in the input, and the parsed value by which that cell
+    /// is compared.
     case least(Cell, value: Cell)
     case greatest(Cell, value: Cell)
     case median([Double])
     case variance(Moments)
 
-    /// Adds one value.
+    /// Adds one value to the aggregate.
     ///
     /// - Parameters:
     ///   - cell: The non-null value to aggregate or compare.
-    ///   - written: The cell as written in the input, which `min` and `max` return.
-    mutating func add(_ cell: Cell, written: Cell? = nil) {
+    ///   - originalCell: The cell as it appears in the input, which `min` and `max` return. Nil means the same as
+    ///     `cell`.
+    mutating func add(_ cell: Cell, originalCell: Cell? = nil) {
         switch self {
         case .count(let count): self = .count(count + 1)
         case .integers(let exact, var total):
             total.add(cell.double ?? 0)
-            self = .integers(exact.flatMap { Self.exactSum($0, cell) }, total)
+            self = .integers(exact.flatMap { Self.exactSum(of: $0, and: cell) }, total)
         case .sum(var total):
             total.add(cell.double ?? 0)
             self = .sum(total)
         case .mean(let count, var total):
             total.add(cell.double ?? 0)
             self = .mean(count + 1, total)
-        case .least(_, let least): if Cell.precedes(cell, least) { self = .least(written ?? cell, value: cell) }
+        case .least(_, let least): if Cell.precedes(cell, least) { self = .least(originalCell ?? cell, value: cell) }
         case .greatest(_, let greatest):
-            if greatest.isNull || Cell.precedes(greatest, cell) { self = .greatest(written ?? cell, value: cell) }
+            if greatest.isNull || Cell.precedes(greatest, cell) { self = .greatest(originalCell ?? cell, value: cell) }
         case .median(var values):
             // Release the enum's reference to the array, so that appending does not copy it.
             self = .count(0)
@@ -42,7 +45,7 @@ enum Accumulator: Sendable {
         }
     }
 
-    private static func exactSum(_ sum: Int128, _ cell: Cell) -> Int128? {
+    private static func exactSum(of sum: Int128, and cell: Cell) -> Int128? {
         let value: Int128? =
             switch cell {
             case .integer(let value): Int128(value)
@@ -54,8 +57,8 @@ enum Accumulator: Sendable {
         return isOverflow ? nil : result
     }
 
-    /// Returns the aggregate's value. `ddof` is the delta degrees of freedom of the variance (see `Aggregate`).
-    func resultCell(ddof: Int) -> Cell {
+    /// Returns the aggregate's final value. For a variance of n values, the divisor is n - `deltaDegreesOfFreedom`.
+    func resultCell(deltaDegreesOfFreedom: Int) -> Cell {
         switch self {
         case .count(let count): .integer(Int64(count))
         case .integers(let exact?, _): Int64(exactly: exact).map { .integer($0) } ?? .numeral(String(exact))
@@ -63,7 +66,8 @@ enum Accumulator: Sendable {
         case .mean(let count, let total): count == 0 ? .null : .number(total.value / Double(count))
         case .least(let cell, _), .greatest(let cell, _): cell
         case .median(let values): Statistics.median(values).map { .number($0) } ?? .null
-        case .variance(let moments): moments.variance(ddof: ddof).map { .number($0) } ?? .null
+        case .variance(let moments):
+            moments.variance(deltaDegreesOfFreedom: deltaDegreesOfFreedom).map { .number($0) } ?? .null
         }
     }
 }
@@ -87,7 +91,7 @@ struct CompensatedSum: Sendable {
 /// final subtraction stays accurate.
 struct Moments: Sendable {
     private var count = 0
-    /// The first value, which is subtracted from every value to reduce cancellation.
+    /// The first value added. It is subtracted from every value to limit the loss of floating-point precision.
     private var origin = 0.0
     private var first = CompensatedSum()
     private var second = CompensatedSum()
@@ -107,9 +111,10 @@ struct Moments: Sendable {
         if rounded.isFinite { second.add(rounded) }
     }
 
-    /// Returns the variance, or nil unless there are more than `ddof` values.
-    func variance(ddof: Int) -> Double? {
-        guard count > ddof else { return nil }
+    /// Returns the variance of the n values, using the divisor n - `deltaDegreesOfFreedom`. Returns nil if that divisor
+    /// is not positive.
+    func variance(deltaDegreesOfFreedom: Int) -> Double? {
+        guard count > deltaDegreesOfFreedom else { return nil }
         let count = Double(count)
         // Compute count * second - first * first, with each product represented as the sum of two doubles.
         let (a, b) = (count * second.sum, first.sum * first.sum)
@@ -120,6 +125,6 @@ struct Moments: Sendable {
             -2 * first.sum * first.compensation,
         ] { difference.add(part) }
         guard difference.value.isFinite else { return .infinity }
-        return max(0, difference.value) / count / (count - Double(ddof))
+        return max(0, difference.value) / count / (count - Double(deltaDegreesOfFreedom))
     }
 }

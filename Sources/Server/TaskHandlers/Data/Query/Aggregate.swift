@@ -22,7 +22,7 @@ struct Aggregate: Sendable {
 
     let location: String
     let operation: Operation
-    /// The input column. Nil only for `count`.
+    /// The name of the input column. Nil for a `count` that counts rows.
     let column: String?
     /// The name of the output column.
     let name: String
@@ -44,7 +44,7 @@ struct Aggregate: Sendable {
     /// Throws unless this aggregate can be computed for the values of `column`.
     func validateColumn(_ column: Column) throws(HandlerError) {
         if operation == .count { return }
-        try column.requireUnambiguousOrder(location)
+        try column.requireUnambiguousOrder(errorLocation: location)
         switch column.kind {
         case .integer, .number, .empty: return
         case .text where column.collation?.isSummable == true, .mixed where column.collation != nil: return
@@ -80,8 +80,8 @@ struct Aggregate: Sendable {
         }
     }
 
-    func resultCell(_ accumulator: Accumulator) throws(HandlerError) -> Cell {
-        var cell = accumulator.resultCell(ddof: ddof)
+    func resultCell(of accumulator: Accumulator) throws(HandlerError) -> Cell {
+        var cell = accumulator.resultCell(deltaDegreesOfFreedom: ddof)
         if operation == .std, case .number(let variance) = cell { cell = .number(variance.squareRoot()) }
         if case .number(let value) = cell, !value.isFinite {
             throw HandlerError(

@@ -9,45 +9,46 @@ struct DataPipeline {
     let query: DataQuery
     let workDirectory: WorkDirectory
     let flag: CancellationFlag
-    /// The content of `DataQuery.storedFile`.
+    /// The content of the cluster file that the query reads (`DataQuery.storedFile`). Empty if the input comes from
+    /// elsewhere.
     var stored: [UInt8] = []
 
     /// Runs the query and returns `{"columns": [...], "rows": [{...}], "input_rows": n}`, plus `"warnings"` if there
     /// are any.
     func run() throws -> [UInt8] {
         try flag.throwIfCancelled()
-        let source = try openSource()
+        let source = try openRowSource()
         var warnings = DataWarnings(query.typing)
         let table =
             query.aggregates.isEmpty ? try collectRows(of: source, &warnings) : try aggregateRows(of: source, &warnings)
         try flag.throwIfCancelled()
-        var order = try sortedRowIndices(table)
+        var order = try sortedRowIndices(of: table)
         if let limit = query.limit { order = Array(order.prefix(limit)) }
-        return try encodeResult(table, order, inputRows: source.rowCount, warnings: warnings.messages)
+        return try encodeResult(table, rowIndices: order, inputRowCount: source.rowCount, warnings: warnings.messages)
     }
 
-    private func openSource() throws -> any RowSource {
+    private func openRowSource() throws -> any RowSource {
         let rows: [OrderedJSON]
         switch query.source {
         case .csv(let format, let content):
             return try CSVTable(
                 try self.openContent(content), format, typing: query.typing, footerRows: query.footerRows,
-                wanted: query.usedColumns, at: "CSV input", flag)
+                wantedColumns: query.usedColumns, at: "CSV input", flag)
         case .json(let content, let encoding, let recordPath):
             var input = try TextInput(try self.openContent(content), encoding, at: "the JSON input")
-            let documents = try JSONParser.parseDocuments(try input.readAll(upTo: HandlerLimits.inputFileBytes))
+            let documents = try JSONParser.parseDocuments(try input.readAll(maxBytes: HandlerLimits.inputFileBytes))
             rows = try JSONTable.rows(in: documents, recordPath: recordPath)
         case .rows(let given): rows = given
         }
         return try JSONTable.makeTable(
-            of: rows.dropLast(query.footerRows), query.typing, wanted: query.usedColumns, flag)
+            of: rows.dropLast(query.footerRows), query.typing, wantedColumns: query.usedColumns, flag)
     }
 
     private func openContent(_ content: DataQuery.Content) throws -> TextInput.Content {
         switch content {
         case .text(let bytes): .bytes(bytes)
         case .stored: .bytes(stored)
-        case .file(let name): .file(try workDirectory.open(name, at: "payload.input.file"))
+        case .file(let name): .file(try workDirectory.openFile(name, errorLocation: "payload.input.file"))
         }
     }
 
@@ -58,46 +59,47 @@ struct DataPipeline {
 
         init(_ columns: [Column]) { self.columns = columns }
 
-        mutating func selectColumn(named name: String, _ place: String) throws(HandlerError) -> (
+        mutating func selectColumn(named name: String, errorLocation place: String) throws(HandlerError) -> (
             column: Column, place: Int
         ) {
-            let index = try Column.index(of: name, in: columns, place)
+            let index = try Column.index(ofColumnNamed: name, in: columns, errorLocation: place)
             if let position = wanted.firstIndex(of: index) { return (columns[index], position) }
             wanted.append(index)
             return (columns[index], wanted.count - 1)
         }
     }
 
-    private func bindFilters(_ layout: inout Layout) throws(HandlerError) -> [(filter: Filter, place: Int)] {
+    private func bindFiltersToColumns(in layout: inout Layout) throws(HandlerError) -> [(filter: Filter, place: Int)] {
         var filters: [(Filter, Int)] = []
         for filter in query.filters {
-            let (column, place) = try layout.selectColumn(named: filter.column, filter.location)
+            let (column, place) = try layout.selectColumn(named: filter.column, errorLocation: filter.location)
             filters.append((try filter.withOperandConverted(for: column), place))
         }
         return filters
     }
 
-    /// Calls `body` with each row that passes the filters and its 1-based number, until `body` returns false.
-    private func forEachMatch(
-        in source: any RowSource, _ layout: Layout, _ filters: [(filter: Filter, place: Int)],
-        _ warnings: inout DataWarnings, _ body: ([Cell], Int, inout DataWarnings) throws -> Bool
+    /// Calls `body` with each row that passes the filters, together with the row's 1-based number. Stops when `body`
+    /// returns false.
+    private func forEachMatchingRow(
+        in source: any RowSource, layout: Layout, filters: [(filter: Filter, place: Int)],
+        warnings: inout DataWarnings, whileTrue body: ([Cell], Int, inout DataWarnings) throws -> Bool
     ) throws {
         let labeled = source.totalRows.labeled
         // For each equality filter, the first cell that was equal to each of its values.
         var firstEqual = filters.map { $0.filter.values.map { _ in Cell.null } }
         var number = 0
-        try source.forEachRow(layout.wanted, flag) { row in
+        try source.forEachRow(columnIndices: layout.wanted, cancellation: flag) { row in
             number += 1
             for (index, (filter, place)) in filters.enumerated() where !filter.isOrdered && row[place].double != nil {
                 guard let value = filter.values.firstIndex(of: row[place]) else { continue }
                 if firstEqual[index][value].isNull { firstEqual[index][value] = row[place] }
-                warnings.warnIfSpelledDifferently(
+                warnings.warnIfEqualNumbersAreSpelledDifferently(
                     firstEqual[index][value], row[place], in: layout.columns[layout.wanted[place]])
             }
             guard filters.allSatisfy({ $0.filter.matches(row[$0.place]) }) else { return true }
             if let total = labeled.first(where: { $0.row == number }) {
-                warnings.warnAboutTotal(
-                    row: number, of: source.rowCount, because: "it is labeled \(total.cell.displayText)")
+                warnings.warnAboutTotalRow(
+                    rowNumber: number, rowCount: source.rowCount, evidence: "it is labeled \(total.cell.displayText)")
             }
             return try body(row, number, &warnings)
         }
@@ -105,30 +107,34 @@ struct DataPipeline {
 
     private func aggregateRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {
         var layout = Layout(source.columns)
-        let filters = try bindFilters(&layout)
+        let filters = try bindFiltersToColumns(in: &layout)
         var keys: [(Column, Int)] = []
-        for name in query.groupBy { keys.append(try layout.selectColumn(named: name, "payload.group_by")) }
+        for name in query.groupBy {
+            keys.append(try layout.selectColumn(named: name, errorLocation: "payload.group_by"))
+        }
         var sources: [(Column, Int)?] = []
         for aggregate in query.aggregates {
             let source = try aggregate.column.map { name throws(HandlerError) in
-                try layout.selectColumn(named: name, "\(aggregate.location).column")
+                try layout.selectColumn(named: name, errorLocation: "\(aggregate.location).column")
             }
             if let source { try aggregate.validateColumn(source.column) }
             sources.append(source)
         }
         var groups = Groups(query, keys: keys, sources: sources)
         var lastRow = 0
-        try forEachMatch(in: source, layout, filters, &warnings) { row, number, warnings in
-            try groups.add(row, &warnings)
+        try forEachMatchingRow(in: source, layout: layout, filters: filters, warnings: &warnings) {
+            row, number, warnings in
+            try groups.addRow(row, warnings: &warnings)
             lastRow = number
             return true
         }
-        // Require more terms if the last row has a label, because a sequence such as 1, 2, 3 is too common to indicate
-        // a total.
+        // If the last row has a label, require at least three values before treating it as their total, because a
+        // sequence such as 1, 2, 3 is common in ordinary data.
         let terms = source.totalRows.endsWithoutLabel ? 2 : 3
-        if lastRow == source.rowCount, let column = groups.columnEndingWithTotal(ofAtLeast: terms) {
-            warnings.warnAboutTotal(
-                row: lastRow, of: lastRow, because: "its \"\(column.name)\" value is the sum of the rows above")
+        if lastRow == source.rowCount, let column = groups.columnEndingWithTotal(minimumTermCount: terms) {
+            warnings.warnAboutTotalRow(
+                rowNumber: lastRow, rowCount: lastRow,
+                evidence: "its \"\(column.name)\" value is the sum of the rows above")
         }
         return try groups.makeResultTable()
     }
@@ -137,21 +143,22 @@ struct DataPipeline {
         var layout = Layout(source.columns)
         var kept: [(column: Column, place: Int)] = []
         let names = query.select.isEmpty ? source.columns.map(\.name) : query.select
-        for name in names { kept.append(try layout.selectColumn(named: name, "payload.select")) }
+        for name in names { kept.append(try layout.selectColumn(named: name, errorLocation: "payload.select")) }
         for (number, key) in query.sort.enumerated() {
-            let found = try layout.selectColumn(named: key.column, "payload.sort[\(number)]")
+            let found = try layout.selectColumn(named: key.column, errorLocation: "payload.sort[\(number)]")
             if !kept.contains(where: { $0.place == found.place }) { kept.append(found) }
         }
-        let filters = try bindFilters(&layout)
+        let filters = try bindFiltersToColumns(in: &layout)
         var table = Table(columns: kept.map(\.column), cells: kept.map { _ in [] }, rowCount: 0)
         // With a limit, only the first rows in sort order are needed, so the others are discarded periodically.
         let bound = query.limit.map { query.sort.isEmpty ? $0 : 2 * $0 + HandlerLimits.dataRows / 10 } ?? .max
         if bound == 0 { return table }
-        try forEachMatch(in: source, layout, filters, &warnings) { row, _, _ in
+        try forEachMatchingRow(in: source, layout: layout, filters: filters, warnings: &warnings) { row, _, _ in
             table.append(kept.lazy.map { row[$0.place] })
             if table.rowCount >= bound {
                 if query.sort.isEmpty { return false }
-                table = table.selectingRows(try sortedRowIndices(table).prefix(query.limit ?? 0).sorted())
+                table = table.selectingRows(
+                    atIndices: try sortedRowIndices(of: table).prefix(query.limit ?? 0).sorted())
             }
             guard table.rowCount <= HandlerLimits.dataRows,
                 table.rowCount * table.columns.count <= HandlerLimits.dataCells
@@ -168,14 +175,14 @@ struct DataPipeline {
         return table
     }
 
-    private func sortedRowIndices(_ table: Table) throws(HandlerError) -> [Int] {
+    private func sortedRowIndices(of table: Table) throws(HandlerError) -> [Int] {
         let rows = Array(0..<table.rowCount)
         guard !query.sort.isEmpty else { return rows }
         var keys: [(cells: [Cell], isDescending: Bool)] = []
         for (number, key) in query.sort.enumerated() {
             let place = "payload.sort[\(number)]"
-            let index = try Column.index(of: key.column, in: table.columns, place)
-            try table.columns[index].requireUnambiguousOrder(place)
+            let index = try Column.index(ofColumnNamed: key.column, in: table.columns, errorLocation: place)
+            try table.columns[index].requireUnambiguousOrder(errorLocation: place)
             let column = table.columns[index]
             let hasCollation = column.collation != nil
             keys.append(
@@ -194,12 +201,14 @@ struct DataPipeline {
         }
     }
 
-    private func encodeResult(_ table: Table, _ rows: [Int], inputRows: Int, warnings: [String]) throws -> [UInt8] {
+    private func encodeResult(_ table: Table, rowIndices rows: [Int], inputRowCount: Int, warnings: [String]) throws
+        -> [UInt8]
+    {
         var columns = Array(zip(table.columns, table.cells))
         if !query.select.isEmpty {
             columns = []
             for name in query.select {
-                let index = try Column.index(of: name, in: table.columns, "payload.select")
+                let index = try Column.index(ofColumnNamed: name, in: table.columns, errorLocation: "payload.select")
                 columns.append((table.columns[index], table.cells[index]))
             }
         }
@@ -210,7 +219,7 @@ struct DataPipeline {
             var members: [OrderedJSON.Member] = [
                 .init("columns", .array(columns.map { .string($0.0.name) })),
                 .init("rows", .array(rows.map { row in .object(columns.map { .init($0.0.name, $0.1[row].json) }) })),
-                .init("input_rows", .integer(Int64(inputRows))),
+                .init("input_rows", .integer(Int64(inputRowCount))),
             ]
             if !warnings.isEmpty { members.append(.init("warnings", .array(warnings.map { .string($0) }))) }
             bytes = OrderedJSON.object(members).bytes

@@ -58,7 +58,7 @@ struct DataQuery: Sendable {
             try fields.requireValue("input", fields.value("input")), at: "payload.input",
             known: Self.commonOptions + Self.csvOptions + ["encoding", "record_path"])
         source = try Self.parseSource(input)
-        typing = try Self.parseTyping(input)
+        typing = try Self.parseColumnTypeOptions(input)
         footerRows = try input.integer("skip_footer", in: 0...HandlerLimits.skippedLines) ?? 0
         filters = []
         for (index, value) in try fields.array("filter", upTo: clauses).enumerated() {
@@ -73,7 +73,7 @@ struct DataQuery: Sendable {
             throw fields.fieldError(
                 "aggregate", "is required with group_by; add at least one, such as {\"op\": \"count\"}")
         }
-        try Column.checkNames(groupBy + aggregates.map(\.name), "the result")
+        try Column.validateColumnNames(groupBy + aggregates.map(\.name), errorLocation: "the result")
         sort = []
         for (index, value) in try fields.array("sort", upTo: clauses).enumerated() {
             let key = try Fields(value, at: "payload.sort[\(index)]", known: ["column", "descending"])
@@ -84,7 +84,7 @@ struct DataQuery: Sendable {
         }
         limit = try fields.integer("limit", in: 0...HandlerLimits.dataRows)
         select = try fields.strings("select", upTo: clauses)
-        try Column.checkNames(select, "payload.select")
+        try Column.validateColumnNames(select, errorLocation: "payload.select")
     }
 
     private enum InputFormat: String, CaseIterable {
@@ -103,9 +103,9 @@ struct DataQuery: Sendable {
             guard format != .csv, case .array(let elements) = rows else {
                 throw fields.fieldError("rows", "must be an array of objects and requires format \"json\"")
             }
-            try rejectOptions(csvOptions, fields, onlyFor: "format \"csv\"")
-            try rejectOptions(["encoding"], fields, onlyFor: "files")
-            try rejectOptions(["record_path"], fields, onlyFor: "text, file and file_id")
+            try rejectOptions(csvOptions, ifPresentIn: fields, validOnlyFor: "format \"csv\"")
+            try rejectOptions(["encoding"], ifPresentIn: fields, validOnlyFor: "files")
+            try rejectOptions(["record_path"], ifPresentIn: fields, validOnlyFor: "text, file and file_id")
             return .rows(elements)
         }
         let content: Content =
@@ -120,10 +120,10 @@ struct DataQuery: Sendable {
         if case .text = content, encoding != nil { throw fields.fieldError("encoding", "applies only to files") }
         switch try fields.requireValue("format", format) {
         case .csv:
-            try rejectOptions(["record_path"], fields, onlyFor: "format \"json\"")
+            try rejectOptions(["record_path"], ifPresentIn: fields, validOnlyFor: "format \"json\"")
             return .csv(try parseCSVFormat(fields, encoding), content)
         case .json:
-            try rejectOptions(csvOptions, fields, onlyFor: "format \"csv\"")
+            try rejectOptions(csvOptions, ifPresentIn: fields, validOnlyFor: "format \"csv\"")
             return .json(content, encoding, recordPath: try fields.string("record_path"))
         }
     }
@@ -134,8 +134,12 @@ struct DataQuery: Sendable {
     ]
     private static let csvOptions = ["delimiter", "header", "columns", "skip_lines", "fill"]
 
-    private static func rejectOptions(_ options: [String], _ fields: Fields, onlyFor use: String) throws(HandlerError) {
-        for name in options where fields.value(name) != nil { throw fields.fieldError(name, "applies only to \(use)") }
+    private static func rejectOptions(
+        _ options: [String], ifPresentIn fields: Fields, validOnlyFor useDescription: String
+    ) throws(HandlerError) {
+        for name in options where fields.value(name) != nil {
+            throw fields.fieldError(name, "applies only to \(useDescription)")
+        }
     }
 
     private static func parseCSVFormat(
@@ -159,7 +163,7 @@ struct DataQuery: Sendable {
         return format
     }
 
-    private static func parseTyping(_ fields: Fields) throws(HandlerError) -> ColumnTyping {
+    private static func parseColumnTypeOptions(_ fields: Fields) throws(HandlerError) -> ColumnTyping {
         var typing = ColumnTyping()
         if let sign = try fields.string("decimal") {
             guard let valueFormat = ValueFormat(rawValue: sign), valueFormat.family == .numbers else {

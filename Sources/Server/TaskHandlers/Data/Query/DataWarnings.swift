@@ -1,16 +1,16 @@
-/// Collects warnings about input that probably means something other than the query assumes, although the result is
-/// well defined.
+/// Collects warnings about input that the query probably misinterprets, such as a row of totals that is treated as
+/// data. Warnings do not fail the query.
 struct DataWarnings {
-    /// Bound: one warning per column that a clause names, and one about totals.
+    /// Bound: at most one warning per column that the query names, plus one about total rows.
     private(set) var messages: [String] = []
     private let declaredTypes: [String: ColumnType]
-    private var mergedColumns: Set<String> = []  // Bound: `HandlerLimits.dataColumns`.
+    private var mergedColumns: Set<String> = []  // Bound: at most `HandlerLimits.dataColumns` entries.
     private var hasReportedTotal = false
 
     init(_ typing: ColumnTyping) { declaredTypes = typing.types }
 
     /// Adds a warning if two equal numbers are spelled differently, because `1.10` and `1.1` may be versions or codes.
-    mutating func warnIfSpelledDifferently(_ first: Cell, _ second: Cell, in column: Column) {
+    mutating func warnIfEqualNumbersAreSpelledDifferently(_ first: Cell, _ second: Cell, in column: Column) {
         if case .text = first { return }
         guard first.json != second.json, declaredTypes[column.name] == nil, mergedColumns.insert(column.name).inserted
         else { return }
@@ -21,15 +21,15 @@ struct DataWarnings {
         )
     }
 
-    /// Adds a warning for the first row that looks like a total and has passed the filters.
-    mutating func warnAboutTotal(row: Int, of rowCount: Int, because evidence: String) {
+    /// Adds a warning that a row that looks like a total was used as data. Only the first such row is reported.
+    mutating func warnAboutTotalRow(rowNumber: Int, rowCount: Int, evidence: String) {
         guard !hasReportedTotal else { return }
         hasReportedTotal = true
         // A few rows of notes or averages may follow a total.
         let fix =
-            rowCount - row < 3 && row > 1
-            ? "set \"skip_footer\": \(rowCount - row + 1) in payload.input to exclude it"
+            rowCount - rowNumber < 3 && rowNumber > 1
+            ? "set \"skip_footer\": \(rowCount - rowNumber + 1) in payload.input to exclude it"
             : "add a filter to exclude it"
-        messages.append("row \(row) looks like a total (\(evidence)), but was used as data: \(fix)")
+        messages.append("row \(rowNumber) looks like a total (\(evidence)), but was used as data: \(fix)")
     }
 }

@@ -25,9 +25,10 @@ struct Filter: Sendable {
     let location: String
     let column: String
     let operation: Operation
-    /// The operands: any number for `in`, otherwise exactly one.
+    /// The values that cells are compared with. `in` can have several values, and every other operation has exactly
+    /// one.
     private(set) var values: [Cell]
-    /// The collation by which cells are compared. Nil compares them as they are.
+    /// The rule for comparing string cells as numbers, dates or times. If nil, cells are compared without parsing.
     private var collation: Collation?
 
     init(_ value: OrderedJSON, at location: String) throws(HandlerError) {
@@ -56,10 +57,10 @@ struct Filter: Sendable {
             }
             values = [cell]
         }
-        try checkOperand(fields)
+        try validateOperandType(in: fields)
     }
 
-    private func checkOperand(_ fields: Fields) throws(HandlerError) {
+    private func validateOperandType(in fields: Fields) throws(HandlerError) {
         switch operation {
         case .equal, .notEqual, .isIn: return
         case .contains:
@@ -78,10 +79,10 @@ struct Filter: Sendable {
     /// column's values.
     func withOperandConverted(for column: Column) throws(HandlerError) -> Filter {
         if isOrdered {
-            try column.requireUnambiguousOrder(location)
+            try column.requireUnambiguousOrder(errorLocation: location)
             if let collation = column.collation {
-                guard let value = collation.filterOperand(values[0]) else {
-                    throw typeMismatchError(column, "\(collation.format.family)")
+                guard let value = collation.comparableValue(ofFilterOperand: values[0]) else {
+                    throw typeMismatchError(for: column, contentDescription: "\(collation.format.family)")
                 }
                 var filter = self
                 (filter.values, filter.collation) = ([value], collation)
@@ -95,12 +96,12 @@ struct Filter: Sendable {
                 case (.integer, _), (.number, _): value.double != nil
                 default: false
                 }
-            guard fits else { throw typeMismatchError(column, "\(column.kind) values") }
+            guard fits else { throw typeMismatchError(for: column, contentDescription: "\(column.kind) values") }
         }
         return self
     }
 
-    private func typeMismatchError(_ column: Column, _ kind: String) -> HandlerError {
+    private func typeMismatchError(for column: Column, contentDescription kind: String) -> HandlerError {
         let shown = column.outlier.map { ", such as \($0.displayText)" } ?? ""
         return .invalidPayload(
             "\(location).value is \(values[0].displayText), but column \"\(column.name)\" contains \(kind)\(shown)")
@@ -108,16 +109,16 @@ struct Filter: Sendable {
 
     func matches(_ cell: Cell) -> Bool {
         let cell = collation?.comparableValue(of: cell) ?? cell
-        func compareToOperand(_ compare: (Cell, Cell) -> Bool) -> Bool {
+        func cellAndOperandSatisfy(_ compare: (Cell, Cell) -> Bool) -> Bool {
             cell.isComparable(to: values[0]) && compare(cell, values[0])
         }
         switch operation {
         case .equal: return cell == values[0]
         case .notEqual: return cell != values[0]
-        case .less: return compareToOperand { Cell.precedes($0, $1) }
-        case .lessOrEqual: return compareToOperand { !Cell.precedes($1, $0) }
-        case .greater: return compareToOperand { Cell.precedes($1, $0) }
-        case .greaterOrEqual: return compareToOperand { !Cell.precedes($0, $1) }
+        case .less: return cellAndOperandSatisfy { Cell.precedes($0, $1) }
+        case .lessOrEqual: return cellAndOperandSatisfy { !Cell.precedes($1, $0) }
+        case .greater: return cellAndOperandSatisfy { Cell.precedes($1, $0) }
+        case .greaterOrEqual: return cellAndOperandSatisfy { !Cell.precedes($0, $1) }
         case .contains:
             guard case .text(let text) = cell, case .text(let part) = values[0] else { return false }
             return part.isEmpty || text.contains(part)

@@ -7,10 +7,10 @@ struct Groups {
     private let keys: [(column: Column, place: Int)]
     /// The input column of each aggregate and its position in a row. Nil for an aggregate that counts rows.
     private let sources: [(column: Column, place: Int)?]
-    private var indexByKey: [[Cell]: Int] = [:]  // Bound: `HandlerLimits.dataGroups`.
+    private var indexByKey: [[Cell]: Int] = [:]  // Bound: at most `HandlerLimits.dataGroups` entries.
     private var key: [Cell] = []
     private var firstKeys: [[Cell]] = []
-    /// The accumulators of all groups, stored group by group.
+    /// One accumulator per group and aggregate. The accumulators of each group are adjacent.
     private var accumulators: [Accumulator] = []
     /// The total number of values held in memory for medians.
     private var medianValueCount = 0
@@ -34,13 +34,13 @@ struct Groups {
         }
     }
 
-    /// Returns an aggregated column whose last value is the sum of at least `terms` earlier values, or nil if there is
-    /// none.
-    func columnEndingWithTotal(ofAtLeast terms: Int) -> Column? {
+    /// Returns an aggregated column whose last value equals the sum of its earlier values, of which at least `terms`
+    /// must be non-zero. Returns nil if there is no such column.
+    func columnEndingWithTotal(minimumTermCount terms: Int) -> Column? {
         zip(sums, sources).first { $0.0.endsWithTotal && $0.0.termCount >= terms }?.1?.column
     }
 
-    mutating func add(_ row: [Cell], _ warnings: inout DataWarnings) throws(HandlerError) {
+    mutating func addRow(_ row: [Cell], warnings: inout DataWarnings) throws(HandlerError) {
         key.removeAll(keepingCapacity: true)
         for (_, place) in keys { key.append(row[place]) }
         var number = indexByKey[key] ?? firstKeys.count
@@ -51,7 +51,8 @@ struct Groups {
             addGroup()
         } else {
             for index in key.indices {
-                warnings.warnIfSpelledDifferently(firstKeys[number][index], key[index], in: keys[index].column)
+                warnings.warnIfEqualNumbersAreSpelledDifferently(
+                    firstKeys[number][index], key[index], in: keys[index].column)
             }
         }
         number *= sources.count
@@ -64,7 +65,7 @@ struct Groups {
             let value = query.aggregates[offset].operation == .count ? cell : source.column.comparableValue(of: cell)
             sums[offset].add(value.double ?? 0)
             if value.isNull { continue }
-            accumulators[number + offset].add(value, written: cell)
+            accumulators[number + offset].add(value, originalCell: cell)
             if case .median = query.aggregates[offset].operation {
                 medianValueCount += 1
                 guard medianValueCount <= HandlerLimits.dataCells else {
@@ -86,7 +87,7 @@ struct Groups {
         for (offset, aggregate) in query.aggregates.enumerated() {
             var results: [Cell] = []
             for group in firstKeys.indices {
-                results.append(try aggregate.resultCell(accumulators[group * sources.count + offset]))
+                results.append(try aggregate.resultCell(of: accumulators[group * sources.count + offset]))
             }
             var column = Column(name: aggregate.name, of: results)
             if [.min, .max].contains(aggregate.operation) { column.collation = sources[offset]?.column.collation }

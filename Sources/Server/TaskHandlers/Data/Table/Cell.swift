@@ -12,7 +12,7 @@ enum Cell: Sendable {
     case numeral(String)
     case text(String)
 
-    /// Returns nil for arrays and objects.
+    /// Creates a cell from a JSON scalar. Returns nil for an array or an object.
     init?(_ value: OrderedJSON) {
         switch value {
         case .null: self = .null
@@ -25,10 +25,11 @@ enum Cell: Sendable {
         }
     }
 
-    /// Parses a number in JSON syntax. Returns nil if the bytes are not one.
+    /// Parses a number in JSON syntax. Returns nil if the bytes are not a valid JSON number, or the number overflows a
+    /// double.
     init?(number bytes: ArraySlice<UInt8>) {
         guard let form = Numeral.form(of: bytes),
-            let value = OrderedJSON.number(written: String(decoding: bytes, as: UTF8.self), form)
+            let value = OrderedJSON.number(preservingText: String(decoding: bytes, as: UTF8.self), form: form)
         else { return nil }
         self.init(value)
     }
@@ -85,23 +86,24 @@ enum Cell: Sendable {
 
     func isComparable(to other: Cell) -> Bool { !isNull && rank == other.rank }
 
-    /// Orders cells totally: false, true, numbers, strings by their normalized Unicode scalars, and finally null.
+    /// Returns whether `a` sorts before `b`. The order is: false, true, numbers, strings (by their normalized Unicode
+    /// scalars), null.
     static func precedes(_ a: Cell, _ b: Cell) -> Bool {
         switch (a, b) {
         case (.integer(let a), .integer(let b)): a < b
         case (.number(let a), .number(let b)): a < b
         case (.boolean(let a), .boolean(let b)): !a && b
         case (.text(let a), .text(let b)): a < b
-        default: a.rank == 1 && b.rank == 1 ? compare(a, b) < 0 : a.rank < b.rank
+        default: a.rank == 1 && b.rank == 1 ? compareNumbers(a, b) < 0 : a.rank < b.rank
         }
     }
 
     /// Compares two numeric cells exactly, and returns -1, 0 or 1.
-    private static func compare(_ a: Cell, _ b: Cell) -> Int {
+    private static func compareNumbers(_ a: Cell, _ b: Cell) -> Int {
         guard let first = a.double, let second = b.double else { return 0 }
         if first != second { return first < second ? -1 : 1 }
         // Different numbers can round to the same double, so compare their digits.
-        return Numeral.compare(
+        return Numeral.threeWayCompare(
             String(decoding: a.json.bytes, as: UTF8.self), String(decoding: b.json.bytes, as: UTF8.self))
     }
 }
@@ -114,7 +116,7 @@ extension Cell: Hashable {
         case (.number(let a), .number(let b)): a == b
         case (.boolean(let a), .boolean(let b)): a == b
         case (.text(let a), .text(let b)): a == b
-        default: a.rank == 1 && b.rank == 1 && compare(a, b) == 0
+        default: a.rank == 1 && b.rank == 1 && compareNumbers(a, b) == 0
         }
     }
 

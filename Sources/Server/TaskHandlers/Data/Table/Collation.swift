@@ -5,12 +5,13 @@ import ApusTaskExecution
 struct Collation: Sendable {
     let format: ValueFormat
     let unit: ParsedValue.Unit
-    /// Whether lexical order already equals value order, as for `2024-02-01`, so that no cell has to be parsed.
+    /// Whether the strings sort correctly as plain text, as dates such as `2024-02-01` do. If true, cells are compared
+    /// without parsing.
     var sortsLexically = false
     var firstYear: Int?
 
-    /// Whether the values can be summed. Without a declared type, `1:30` could mean hours or minutes, so such times
-    /// cannot.
+    /// Whether the values can be summed. Dates cannot be summed. Neither can times such as `1:30` in a column without a
+    /// declared type, because they could mean hours or minutes.
     var isSummable: Bool {
         switch format.family {
         case .numbers: true
@@ -27,18 +28,20 @@ struct Collation: Sendable {
         if sortsLexically {
             return text.utf8.first.map(CSVReader.isBlank) == true ? .text(ColumnTyping.trimmed(text)) : cell
         }
-        // A numeral may exceed the length limit of `TokenizedText`.
-        return format.comparableValue(of: text, firstYear: firstYear) ?? Cell(number: Array(text.utf8)[...]) ?? cell
+        // Fall back to parsing a JSON number, because a long number may exceed the length limit of `TokenizedText`.
+        return format.comparableValue(of: text, twoDigitYearStart: firstYear) ?? Cell(number: Array(text.utf8)[...])
+            ?? cell
     }
 
-    /// Converts a filter's operand for comparison with the cells. Returns nil if the operand is not valid in this
-    /// collation.
-    func filterOperand(_ cell: Cell) -> Cell? {
+    /// Converts a filter's operand to a value that can be compared with the column's cells. Returns nil if the operand
+    /// is not in the column's format.
+    func comparableValue(ofFilterOperand cell: Cell) -> Cell? {
         guard case .text(var text) = cell else { return format.family == .numbers ? cell : nil }
         // Interpret two digits as a full hour.
         if format == .time, text.utf8.count == 2, text.utf8.allSatisfy(TokenizedText.isDigit) { text += ":00" }
-        let parsed = TokenizedText(text.utf8).flatMap { format.parse($0, firstYear: firstYear) }
-        // Lexical comparison also allows a prefix such as `2024-02`, but not a date in another format.
+        let parsed = TokenizedText(text.utf8).flatMap { format.parse($0, twoDigitYearStart: firstYear) }
+        // A lexical comparison accepts any string, including a prefix such as `2024-02`, but rejects a date in another
+        // format.
         if sortsLexically { return parsed == nil && isDate(text) ? nil : cell }
         guard let parsed, format.family != .dates || unit.merged(with: parsed.unit) != nil else { return nil }
         return parsed.value
@@ -52,9 +55,9 @@ struct Collation: Sendable {
 extension Column {
     /// The reason why the order of a column's values cannot be determined.
     enum Ambiguity: Sendable {
-        /// Most values belong to one format family, but the example cells do not.
+        /// Most values are of one family (numbers, dates or times), but the example cells are not.
         case mixed(ValueFormat.Family, [Example])
-        /// The example cell has a different value in each of the formats.
+        /// The example cell can be parsed in each of these formats, with a different value in each.
         case ambiguous([ValueFormat], Example)
         /// The example cell has a two-digit year whose century is unclear.
         case century(Example)
@@ -65,7 +68,7 @@ extension Column {
     func comparableValue(of cell: Cell) -> Cell { collation?.comparableValue(of: cell) ?? cell }
 
     /// Throws if the order of the column's values is ambiguous.
-    func requireUnambiguousOrder(_ location: String) throws(HandlerError) {
+    func requireUnambiguousOrder(errorLocation location: String) throws(HandlerError) {
         guard let ambiguity else { return }
         throw .invalidPayload("\(location): column \"\(name)\" \(explanation(of: ambiguity))")
     }

@@ -14,7 +14,7 @@ struct Column: Sendable {
         case empty
     }
 
-    /// A cell that is quoted in a message.
+    /// A sample cell and its row number, to be quoted in an error or a warning.
     struct Example: Sendable {
         var cell: Cell
         /// The row number, starting at 1.
@@ -27,11 +27,14 @@ struct Column: Sendable {
     var kind: Kind
     /// The first cell that is not a number, for error messages. Nil if there is none.
     var outlier: Example?
-    /// How the column's strings are compared. Nil compares them lexically.
+    /// The rule for comparing the column's strings as numbers, dates or times. If nil, strings are compared as plain
+    /// text.
     var collation: Collation?
     var ambiguity: Ambiguity?
 
-    static func index(of name: String, in columns: [Column], _ location: String) throws(HandlerError) -> Int {
+    static func index(ofColumnNamed name: String, in columns: [Column], errorLocation location: String)
+        throws(HandlerError) -> Int
+    {
         if let index = columns.firstIndex(where: { $0.name == name }) { return index }
         let names = columns.map(\.name)
         let hint =
@@ -43,7 +46,9 @@ struct Column: Sendable {
     /// Throws if there are too many columns or a name occurs twice.
     ///
     /// - Parameter duplicateHint: Advice appended to the error about a duplicate name.
-    static func checkNames(_ names: [String], _ location: String, duplicateHint: String = "") throws(HandlerError) {
+    static func validateColumnNames(_ names: [String], errorLocation location: String, duplicateHint: String = "")
+        throws(HandlerError)
+    {
         guard names.count <= HandlerLimits.dataColumns else {
             throw .invalidPayload(
                 "\(location) has \(names.count) columns, but the limit is \(HandlerLimits.dataColumns)")
@@ -90,12 +95,11 @@ protocol RowSource {
     var rowCount: Int { get }
     var totalRows: TotalRows { get }
 
-    /// Calls `body` for each row.
+    /// Calls `body` for each row, until `body` returns false.
     ///
-    /// - Parameters:
-    ///   - wanted: The indices of the columns to read. Each row contains their cells, in this order.
-    ///   - body: Returns false to stop the iteration.
-    func forEachRow(_ wanted: [Int], _ flag: CancellationFlag, _ body: ([Cell]) throws -> Bool) throws
+    /// - Parameter columnIndices: The indices of the columns to read. Each row contains their cells, in this order.
+    func forEachRow(columnIndices: [Int], cancellation: CancellationFlag, whileTrue body: ([Cell]) throws -> Bool)
+        throws
 }
 
 /// A table in memory, stored by column.
@@ -105,12 +109,14 @@ struct Table: RowSource {
     var rowCount: Int
     var totalRows = TotalRows()
 
-    func forEachRow(_ wanted: [Int], _ flag: CancellationFlag, _ body: ([Cell]) throws -> Bool) throws {
-        var row = wanted.map { _ in Cell.null }
+    func forEachRow(columnIndices: [Int], cancellation: CancellationFlag, whileTrue body: ([Cell]) throws -> Bool)
+        throws
+    {
+        var row = columnIndices.map { _ in Cell.null }
         for number in 0..<rowCount {
-            for (location, column) in wanted.enumerated() { row[location] = cells[column][number] }
+            for (location, column) in columnIndices.enumerated() { row[location] = cells[column][number] }
             guard try body(row) else { return }
-            if number % 1024 == 0 { try flag.throwIfCancelled() }
+            if number % 1024 == 0 { try cancellation.throwIfCancelled() }
         }
     }
 
@@ -120,7 +126,7 @@ struct Table: RowSource {
     }
 
     /// Returns a table of the rows at the given indices, in that order.
-    func selectingRows(_ rows: [Int]) -> Table {
+    func selectingRows(atIndices rows: [Int]) -> Table {
         Table(columns: columns, cells: cells.map { cells in rows.map { cells[$0] } }, rowCount: rows.count)
     }
 }

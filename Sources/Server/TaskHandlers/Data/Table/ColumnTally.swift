@@ -1,13 +1,14 @@
 /// Infers a column's type in a first pass over its cells, by tracking which formats can parse all of them.
 struct ColumnTally {
-    /// The formats declared for a whole file. A nil format is inferred for each column.
+    /// The number and date formats that the query declares for the whole input. If a format is nil, it is inferred for
+    /// each column.
     struct Conventions: Sendable {
         var decimal: ValueFormat?
         var dates: ValueFormat?
-        /// The first year of the 100-year window in which two-digit years are interpreted.
+        /// The first year of the 100-year window in which two-digit years are interpreted. Nil means 1969.
         var firstYear: Int?
 
-        /// Returns the format to use if the cells do not determine one.
+        /// Returns the format for a column of the declared `type` whose cells do not determine a format.
         func defaultFormat(for type: ColumnType) -> ValueFormat {
             switch type {
             case .number, .text: decimal ?? .decimalPoint
@@ -21,7 +22,7 @@ struct ColumnTally {
         let format: ValueFormat
         var unit: ParsedValue.Unit?
 
-        /// Returns this candidate with `unit` merged in, or nil if the units are incompatible.
+        /// Returns this candidate format with its unit combined with `unit`, or nil if the two units are incompatible.
         func merged(with unit: ParsedValue.Unit) -> Candidate? {
             guard let own = self.unit else { return Candidate(format: format, unit: unit) }
             return own.merged(with: unit).map { Candidate(format: format, unit: $0) }
@@ -46,19 +47,21 @@ struct ColumnTally {
     /// The number of strings that look like a marker for a missing value, such as `n/a`.
     private var missingMarkerCount = 0
     private var hasDays = false
-    /// The first cell with each digit replaced by `0`. Empty if another cell has a different shape.
+    /// The layout that all cells share, which is the first cell with each digit replaced by `0`. Empty once a cell with
+    /// a different layout has been seen.
     private var shape: [UInt8] = []
     private var candidates: [Candidate]
     private let firstYear: Int?
     private var ambiguousCenturyCell: Column.Example?
-    private var conflicts: [FormatConflict] = []  // Bound: one entry per pair of formats.
+    private var conflicts: [FormatConflict] = []  // Bound: at most one entry per pair of formats.
 
     private(set) var first: Column.Example?
-    /// The first cell of each format family.
+    /// The first cell seen of each format family (numbers, dates, times), indexed by family. An element is nil if no
+    /// such cell has been seen.
     private var examples: [Column.Example?] = Array(repeating: nil, count: ValueFormat.Family.allCases.count)
     /// The first few distinct strings that no format can parse.
     private var outliers: [Column.Example] = []
-    /// The cell that eliminated the last candidate format.
+    /// The cell that ruled out the last remaining format for this column. Nil if no cell has done so.
     private var eliminatingCell: Column.Example?
 
     var isEmpty: Bool { integers + numbers + texts == 0 }
@@ -73,9 +76,9 @@ struct ColumnTally {
     // MARK: Cells
 
     /// Adds one cell to the tally. `field` must be trimmed and not empty.
-    mutating func add(_ field: ArraySlice<UInt8>, row: Int) {
+    mutating func addField(_ field: ArraySlice<UInt8>, rowNumber: Int) {
         func makeExample() -> Column.Example {
-            Column.Example(cell: .text(String(decoding: field, as: UTF8.self)), row: row)
+            Column.Example(cell: .text(String(decoding: field, as: UTF8.self)), row: rowNumber)
         }
         func digitReplacedByZero(_ byte: UInt8) -> UInt8 { TokenizedText.isDigit(byte) ? UInt8(ascii: "0") : byte }
         if first == nil {
@@ -88,54 +91,55 @@ struct ColumnTally {
         switch type == nil ? Numeral.form(of: field) : nil {
         case .integer:
             integers += 1
-            recordExample(.numbers, makeExample)
+            recordExample(of: .numbers, makeExample: makeExample)
         // The number overflows a double, so treat it as text.
         case .number where Cell(number: field) == nil:
             texts += 1
             candidates = []
-            recordExample(nil, makeExample)
+            recordExample(of: nil, makeExample: makeExample)
         case .number:
             numbers += 1
-            recordExample(.numbers, makeExample)
+            recordExample(of: .numbers, makeExample: makeExample)
             // The point may be a thousands separator. Once that ambiguity is recorded, further ambiguous numbers add no
             // information.
-            if candidates.count > 1, conflicts.isEmpty || !NumberParser.hasAmbiguousPoint(field) {
-                narrowCandidates(by: TokenizedText(field), makeExample)
+            if candidates.count > 1, conflicts.isEmpty || !NumberParser.pointMayBeThousandsSeparator(in: field) {
+                keepFormats(thatParse: TokenizedText(field), makeExample: makeExample)
             }
         case nil:
             texts += 1
-            if type != .text { addText(field, makeExample) }
+            if type != .text { addTextField(field, makeExample: makeExample) }
         }
     }
 
-    /// Records a cell as an example of its format family, or as an outlier if `family` is nil.
-    private mutating func recordExample(_ family: ValueFormat.Family?, _ example: () -> Column.Example) {
+    /// Records a sample cell for error messages: as the example of its format family, or as an unparsable cell if
+    /// `family` is nil.
+    private mutating func recordExample(of family: ValueFormat.Family?, makeExample: () -> Column.Example) {
         if let family {
-            if examples[family.rawValue] == nil { examples[family.rawValue] = example() }
+            if examples[family.rawValue] == nil { examples[family.rawValue] = makeExample() }
         } else if outliers.count < HandlerLimits.exampleCells {
-            let new = example()
+            let new = makeExample()
             if !outliers.contains(where: { $0.cell == new.cell }) { outliers.append(new) }
         }
     }
 
-    private mutating func addText(_ field: ArraySlice<UInt8>, _ example: () -> Column.Example) {
+    private mutating func addTextField(_ field: ArraySlice<UInt8>, makeExample: () -> Column.Example) {
         // Fast path: most dates are ISO dates, which need no full parse.
-        if type == nil, ParsedDate.isISODay(field) {
+        if type == nil, ParsedDate.isISODateWithDayUpTo28(field) {
             familyCounts[ValueFormat.Family.dates.rawValue] += 1
-            recordExample(.dates, example)
-            return narrowCandidatesToISODates(example)
+            recordExample(of: .dates, makeExample: makeExample)
+            return keepFormatsThatParseISODates(makeExample: makeExample)
         }
         // Skip parsing once a long column has proven to be mostly plain text.
         if candidates.isEmpty, texts > 1000, (familyCounts.reduce(0, +) + missingMarkerCount) * 4 < texts { return }
         // Digits with a leading zero are a code, not a number.
         if type == nil, field.first == UInt8(ascii: "0"), field.count > 1, field.allSatisfy(TokenizedText.isDigit) {
             candidates = []
-            return recordExample(nil, example)
+            return recordExample(of: nil, makeExample: makeExample)
         }
         let text = TokenizedText(field)
-        narrowCandidates(by: text, example)
+        keepFormats(thatParse: text, makeExample: makeExample)
         let family = text.flatMap(Self.formatFamily)
-        recordExample(family, example)
+        recordExample(of: family, makeExample: makeExample)
         if let family {
             familyCounts[family.rawValue] += 1
         } else if Self.isMissingValueMarker(field) {
@@ -144,33 +148,33 @@ struct ColumnTally {
     }
 
     /// Keeps only the candidate formats that are compatible with an ISO date such as `2024-02-01`.
-    private mutating func narrowCandidatesToISODates(_ example: () -> Column.Example) {
+    private mutating func keepFormatsThatParseISODates(makeExample: () -> Column.Example) {
         if hasDays || candidates.isEmpty { return }
         hasDays = true
         candidates = candidates.compactMap { $0.format.family == .dates ? $0.merged(with: ParsedDate.days) : nil }
-        if candidates.isEmpty { eliminatingCell = example() }
+        if candidates.isEmpty { eliminatingCell = makeExample() }
     }
 
     /// Keeps only the candidate formats that parse `text` with a unit that is compatible with the earlier cells.
-    private mutating func narrowCandidates(by text: TokenizedText?, _ example: () -> Column.Example) {
+    private mutating func keepFormats(thatParse text: TokenizedText?, makeExample: () -> Column.Example) {
         if candidates.isEmpty { return }
         var remainingCandidates: [(Candidate, Cell)] = []
         if let text {
             for candidate in candidates {
-                guard let parsed = candidate.format.parse(text, firstYear: firstYear) else { continue }
-                if parsed.hasAmbiguousCentury, ambiguousCenturyCell == nil { ambiguousCenturyCell = example() }
+                guard let parsed = candidate.format.parse(text, twoDigitYearStart: firstYear) else { continue }
+                if parsed.hasAmbiguousCentury, ambiguousCenturyCell == nil { ambiguousCenturyCell = makeExample() }
                 // In a column declared as `time`, `1:30` means hours and minutes.
                 let unit = type == .time ? .none : parsed.unit
                 if let joined = candidate.merged(with: unit) { remainingCandidates.append((joined, parsed.value)) }
             }
         }
         candidates = remainingCandidates.map(\.0)
-        if remainingCandidates.isEmpty { eliminatingCell = example() }
+        if remainingCandidates.isEmpty { eliminatingCell = makeExample() }
         for (index, one) in remainingCandidates.enumerated() {
             for other in remainingCandidates[..<index] where one.1 != other.1 {
                 let formats = [other.0.format, one.0.format]
                 if !conflicts.contains(where: { $0.formats == formats }) {
-                    conflicts.append(FormatConflict(formats: formats, cell: example()))
+                    conflicts.append(FormatConflict(formats: formats, cell: makeExample()))
                 }
             }
         }
@@ -212,8 +216,9 @@ struct ColumnTally {
     /// Whether the column's numbers can be parsed only with a decimal comma.
     var hasDecimalComma: Bool { texts > 0 && remainingCandidates.map(\.format) == [.decimalComma] }
 
-    /// Whether the points in all of the column's numbers could be thousands separators.
-    var hasUncertainPoint: Bool { texts == 0 && firstConflict(among: remainingCandidates) != nil }
+    /// Whether the column contains only numbers such as `1.234`, in which the point could be either a decimal point or
+    /// a thousands separator.
+    var hasUncertainPoint: Bool { texts == 0 && firstFormatConflict(among: remainingCandidates) != nil }
 
     /// The candidate formats that can parse all cells, including plain JSON numbers.
     private var remainingCandidates: [Candidate] {
@@ -243,7 +248,9 @@ struct ColumnTally {
         if type == nil, texts == 0 {
             column = Column(name: name, kind: numbers == 0 ? .integer : .number)
             if conventions.decimal == .decimalComma || conventions.decimal == nil && hasDecimalCommaElsewhere {
-                column.ambiguity = firstConflict(among: remainingCandidates).map { .ambiguous($0.formats, $0.cell) }
+                column.ambiguity = firstFormatConflict(among: remainingCandidates).map {
+                    .ambiguous($0.formats, $0.cell)
+                }
             }
             return column
         }
@@ -261,7 +268,7 @@ struct ColumnTally {
         }
         if let best = remainingCandidates.first {
             column.collation = Collation(format: best.format, unit: best.unit ?? .none, firstYear: firstYear)
-            if let conflict = firstConflict(among: remainingCandidates), type != .number {
+            if let conflict = firstFormatConflict(among: remainingCandidates), type != .number {
                 column.ambiguity = .ambiguous(conflict.formats, conflict.cell)
             } else if best.format.family == .dates {
                 column.ambiguity = ambiguousCenturyCell.map { .century($0) }
@@ -272,12 +279,13 @@ struct ColumnTally {
         return column
     }
 
-    private func firstConflict(among candidates: [Candidate]) -> FormatConflict? {
+    private func firstFormatConflict(among candidates: [Candidate]) -> FormatConflict? {
         let remainingCandidates = candidates.map(\.format)
         return conflicts.first { $0.formats.allSatisfy(remainingCandidates.contains) }
     }
 
-    /// The ambiguity of a column in which most, but not all, values belong to one format family. Nil for other columns.
+    /// A description of the inconsistent cells, if most but not all of the column's values are numbers, dates or times.
+    /// Nil otherwise.
     private var mixedValuesAmbiguity: Column.Ambiguity? {
         let numerals = integers + numbers
         func cellCount(inFamily family: ValueFormat.Family) -> Int {

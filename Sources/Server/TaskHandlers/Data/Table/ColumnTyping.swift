@@ -1,14 +1,15 @@
 import ApusTaskExecution
 
-/// The options that decide the types of a table's columns, and the steps of type inference that CSV and JSON input share.
+/// The options that determine the types of a table's columns, and the type inference steps that CSV and JSON input
+/// share.
 ///
-/// A reader passes each value of a column to a `ColumnTally`, turns the tallies into columns, and converts the cells of the
-/// columns whose type is declared.
+/// A reader first passes each column's values to a `ColumnTally`, which collects statistics. The reader then calls
+/// `inferColumns`, and finally converts the cells of the columns that have a declared type.
 struct ColumnTyping: Sendable {
-    var types: [String: ColumnType] = [:]  // Bound: `HandlerLimits.dataColumns`.
+    var types: [String: ColumnType] = [:]  // Bound: at most `HandlerLimits.dataColumns` entries.
     var conventions = ColumnTally.Conventions()
     /// The strings that represent a missing value.
-    var missing: Set<String> = []  // Bound: `HandlerLimits.dataClauses`.
+    var missing: Set<String> = []  // Bound: at most `HandlerLimits.dataClauses` entries.
 
     /// Returns a field without surrounding whitespace, or nil if it is empty or listed in `missing`.
     func nonMissingValue(_ field: ArraySlice<UInt8>) -> ArraySlice<UInt8>? {
@@ -19,35 +20,38 @@ struct ColumnTyping: Sendable {
         return field
     }
 
-    /// Returns an empty tally for a column.
+    /// Returns an empty `ColumnTally`, which collects the statistics for inferring the type of the column `name`.
     ///
-    /// - Parameter wanted: The names of the columns that the query uses. Nil selects all columns.
-    func makeTally(for name: String, wanted: Set<String>?) -> ColumnTally {
+    /// - Parameter wantedColumns: The names of the columns that the query uses. Nil selects all columns.
+    func makeTally(forColumnNamed name: String, wantedColumns: Set<String>?) -> ColumnTally {
         ColumnTally(
-            name: name, type: types[name], isWanted: name.isEmpty || wanted?.contains(name) ?? true, conventions)
+            name: name, type: types[name], isWanted: name.isEmpty || wantedColumns?.contains(name) ?? true, conventions)
     }
 
-    /// Infers the columns from their tallies.
+    /// Infers the type of each column from the statistics in its tally.
     ///
-    /// - Parameter allTallies: Also tallies the columns that the query does not use, which may reveal a decimal comma.
-    func inferColumns(of tallies: [ColumnTally], allTallies: () throws -> [ColumnTally]) throws -> [Column] {
+    /// - Parameter tallyAllColumns: Returns the tallies of all columns, including those that the query does not use. It
+    ///   is called when a number is ambiguous, because another column may show that the input uses a decimal comma.
+    func inferColumns(from tallies: [ColumnTally], tallyAllColumns: () throws -> [ColumnTally]) throws -> [Column] {
         let hasDecimalCommaElsewhere =
             try tallies.contains { $0.hasUncertainPoint } && conventions.decimal == nil
-            && allTallies().contains { $0.hasDecimalComma }
+            && tallyAllColumns().contains { $0.hasDecimalComma }
         let columns = tallies.map { $0.inferColumn(conventions, hasDecimalCommaElsewhere: hasDecimalCommaElsewhere) }
-        for name in types.keys.sorted() { _ = try Column.index(of: name, in: columns, "payload.input.types") }
+        for name in types.keys.sorted() {
+            _ = try Column.index(ofColumnNamed: name, in: columns, errorLocation: "payload.input.types")
+        }
         return columns
     }
 
     /// Converts the text of a cell to the type that is declared for its column.
-    func convert(
-        _ text: String, to type: ColumnType, in column: Column, row: Int, at location: String
+    func convertCellText(
+        _ text: String, to type: ColumnType, in column: Column, rowNumber: Int, errorLocation location: String
     ) throws(HandlerError) -> Cell {
         if type == .text { return .text(text) }
-        if type == .date { try column.requireUnambiguousOrder(location) }
+        if type == .date { try column.requireUnambiguousOrder(errorLocation: location) }
         let format = column.collation?.format ?? conventions.defaultFormat(for: type)
         if let tokenized = TokenizedText(text.utf8),
-            let parsed = format.parse(tokenized, firstYear: conventions.firstYear)
+            let parsed = format.parse(tokenized, twoDigitYearStart: conventions.firstYear)
         {
             switch type {
             case .number: return parsed.value
@@ -56,7 +60,7 @@ struct ColumnTyping: Sendable {
             }
         }
         throw .invalidPayload(
-            "\(location): column \"\(column.name)\" must contain \(format.family), but row \(row) has "
+            "\(location): column \"\(column.name)\" must contain \(format.family), but row \(rowNumber) has "
                 + "\(Cell.text(text).displayText); if that marks a missing value, set \"missing\": "
                 + "[\(Cell.text(text).displayText)]")
     }
@@ -65,7 +69,7 @@ struct ColumnTyping: Sendable {
     /// end.
     static let blanks: Set<Character> = [" ", "\t", "\u{A0}"]
 
-    static func trimmed(_ text: String, of blanks: Set<Character> = blanks) -> String {
+    static func trimmed(_ text: String, removing blanks: Set<Character> = blanks) -> String {
         guard let first = text.first, let last = text.last, blanks.contains(first) || blanks.contains(last) else {
             return text
         }

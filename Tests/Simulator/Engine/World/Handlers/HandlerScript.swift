@@ -17,8 +17,8 @@ package struct HandlerScript: Hashable, Sendable {
     /// The duration of an attempt, in virtual milliseconds.
     package var milliseconds: UInt32
     package var outcome: Outcome
-    /// The number of initial attempts of each run, by the token's attempt number, that fail with a retryable error
-    /// before `outcome` applies.
+    /// The number of attempts at the start of each run that fail with a retryable error. Later attempts end as
+    /// `outcome` specifies.
     package var failures: UInt32
     package var resultBytes: UInt32
     /// The number of steps that the handler adds to its workflow halfway through the attempt.
@@ -54,7 +54,7 @@ package struct HandlerScript: Hashable, Sendable {
         }
     }
 
-    /// Returns the refs of the steps that the step `ref` adds.
+    /// Returns the names of the child steps that the step named `ref` adds to its workflow.
     func childRefs(of ref: String) -> [String] { (0..<children).map { "\(ref)-\($0)" } }
 
     /// Decodes a script. Returns nil unless the bytes have the format of `payload`.

@@ -9,8 +9,8 @@ package final class Observations: @unchecked Sendable {
     package struct HandlerRun: Sendable {
         package let task: TaskID
         package let token: FencingToken
-        /// The index of the node that ran the handler, or that granted the lease to a worker. `start` is that node's
-        /// `startCount` at the time.
+        /// The index of the node that ran the handler, or that granted the lease to the worker that ran it. The `start`
+        /// property holds the `startCount` that this node had at the time.
         package let node: Int
         package let start: Int
         /// The index of the worker that ran the handler. Nil if the node itself ran the handler.
@@ -22,8 +22,8 @@ package final class Observations: @unchecked Sendable {
         package internal(set) var end: End?
         /// Whether the worker was paused during the run.
         package internal(set) var wasPaused = false
-        /// The checkpoint that the attempt received: the number of consecutive earlier attempts that saved a
-        /// checkpoint.
+        /// The checkpoint value that the attempt received, or 0 if there was none. Each attempt that saves a checkpoint
+        /// increments the value.
         package let checkpoint: Int
         /// Whether the attempt's checkpoint was confirmed as saved.
         package internal(set) var hasSaved = false
@@ -47,21 +47,22 @@ package final class Observations: @unchecked Sendable {
         package let workflow: TaskID
         package let refs: [String]
         package let ids: [TaskID]
-        /// The step that added the steps, or the workflow's ID if a client added them.
+        /// The ID of the step whose handler added the new steps, or the workflow's ID if a client added them.
         package let task: TaskID
     }
 
-    /// The additions by handlers, in the order of their confirmation.
+    /// The steps that handlers have added to workflows, in the order of their confirmation.
     package private(set) var additions: [Addition] = []
-    /// Called when a handler's addition is confirmed.
+    /// Called when the cluster confirms that a handler has added steps to a workflow.
     package var additionObserver: ((Addition) -> Void)?
     /// All handler runs so far, in the order of their starts.
     package private(set) var runs: [HandlerRun] = []
-    /// The indexes in `runs` for each task. Never iterated.
+    /// The indexes in `runs` for each task. Never iterated, because dictionary order is not deterministic.
     private var byTask: [TaskID: [Int]] = [:]
     /// The payloads sent to callback receivers, each with the ID of its delivery task.
     package private(set) var callbacks: [(delivery: TaskID, payload: [UInt8])] = []
-    /// The input of each run of a scenario task, by index in `runs`. Never iterated.
+    /// The input that each handler run of a `ScenarioTask` received, by index in `runs`. Never iterated, because
+    /// dictionary order is not deterministic.
     var inputs: [Int: ScenarioTask.Input] = [:]
     private let timeline: Timeline
     /// Called with the index in `runs` when a run starts or ends, so that checkers can react immediately.
@@ -71,47 +72,48 @@ package final class Observations: @unchecked Sendable {
 
     package func runs(of task: TaskID) -> [HandlerRun] { (byTask[task] ?? []).map { runs[$0] } }
 
-    func input(of task: TaskID, _ token: FencingToken) -> ScenarioTask.Input? {
+    func scenarioInput(of task: TaskID, token: FencingToken) -> ScenarioTask.Input? {
         byTask[task]?.first { runs[$0].token == token }.flatMap { inputs[$0] }
     }
 
     func recordRunStart(
-        _ task: TaskID, _ token: FencingToken, node: Int, start: Int, worker: Int? = nil, checkpoint: [UInt8] = []
+        _ task: TaskID, _ token: FencingToken, node: Int, nodeStartCount: Int, worker: Int? = nil,
+        checkpoint: [UInt8] = []
     )
         -> Int
     {
         runs.append(
             HandlerRun(
-                task: task, token: token, node: node, start: start, worker: worker, began: timeline.now,
+                task: task, token: token, node: node, start: nodeStartCount, worker: worker, began: timeline.now,
                 checkpoint: Int(String(decoding: checkpoint, as: UTF8.self)) ?? 0))
         byTask[task, default: []].append(runs.count - 1)
         observer?(runs.count - 1)
         return runs.count - 1
     }
 
-    func recordCallback(_ delivery: TaskID, _ payload: [UInt8]) { callbacks.append((delivery, payload)) }
+    func recordCallback(deliveryID delivery: TaskID, payload: [UInt8]) { callbacks.append((delivery, payload)) }
 
-    func recordAddedSteps(to workflow: TaskID, _ refs: [String], _ ids: [TaskID], by task: TaskID) {
+    func recordAddedSteps(to workflow: TaskID, refs: [String], ids: [TaskID], by task: TaskID) {
         let addition = Addition(workflow: workflow, refs: refs, ids: ids, task: task)
         additions.append(addition)
         additionObserver?(addition)
     }
 
     /// Returns the checkpoint that a run saves for the next attempt, and records that the run requests the save.
-    func makeCheckpoint(for run: Int) -> [UInt8] {
-        runs[run].hasRequestedSave = true
-        return Array("\(runs[run].checkpoint + 1)".utf8)
+    func makeCheckpoint(forRunAt runIndex: Int) -> [UInt8] {
+        runs[runIndex].hasRequestedSave = true
+        return Array("\(runs[runIndex].checkpoint + 1)".utf8)
     }
 
-    func recordCheckpointSaved(run: Int) { runs[run].hasSaved = true }
+    func recordCheckpointSaved(runIndex: Int) { runs[runIndex].hasSaved = true }
 
-    func recordPause(ofRun run: Int) { runs[run].wasPaused = true }
+    func recordPause(ofRunAt runIndex: Int) { runs[runIndex].wasPaused = true }
 
-    func recordRunEnd(_ run: Int, _ end: End) {
-        guard runs[run].end == nil else { return }
-        runs[run].ended = timeline.now
-        runs[run].end = end
-        observer?(run)
+    func recordRunEnd(_ runIndex: Int, _ end: End) {
+        guard runs[runIndex].end == nil else { return }
+        runs[runIndex].ended = timeline.now
+        runs[runIndex].end = end
+        observer?(runIndex)
     }
 
     /// Marks the unfinished runs in a node's own slots as interrupted, because the node's process has exited.

@@ -27,9 +27,10 @@ struct ScenarioTask: Codable, Hashable, Sendable {
     /// none of its tasks.
     static let queue = "errands"
 
-    /// An identifier that is unique within the run.
+    /// An identifier of this scenario task that is unique within the simulation.
     var number: Int
-    /// The duration of an attempt. Always even, so that a worker saves no checkpoint halfway through.
+    /// The duration of an attempt. The value is always even, so that `HandlerScript.savesCheckpoint` is false when a
+    /// worker runs the task.
     var milliseconds: UInt32
     var end = End.completes
     var pauses: [Pause] = []
@@ -44,23 +45,23 @@ struct ScenarioTask: Codable, Hashable, Sendable {
     /// any other payload.
     static func decodeAll(from payload: [UInt8]) -> [ScenarioTask] {
         let array = payload.first == UInt8(ascii: "{") ? Array("[".utf8) + payload + "]".utf8 : payload
-        return (try? JSONDecoder().decode([ScenarioTask].self, from: Data(array))) ?? []  // Dropped: another payload.
+        return (try? JSONDecoder().decode([ScenarioTask].self, from: Data(array))) ?? []  // Dropped: a decoding error means another payload type.
     }
 
     /// Records the end of a handler run on a node or a worker, and returns the outcome of the attempt.
-    func finishRun(_ run: Int, _ observations: Observations) -> LeaseOutcome {
-        if let pause = pauses.dropFirst(observations.runs[run].checkpoint).first {
+    func finishRun(at runIndex: Int, in observations: Observations) -> LeaseOutcome {
+        if let pause = pauses.dropFirst(observations.runs[runIndex].checkpoint).first {
             let suspension = Suspension(
                 delay: pause.delay, tasks: pause.tasks, signals: pause.signals, isAny: pause.isAny,
-                checkpoint: observations.makeCheckpoint(for: run))
-            observations.recordRunEnd(run, .suspended)
+                checkpoint: observations.makeCheckpoint(forRunAt: runIndex))
+            observations.recordRunEnd(runIndex, .suspended)
             return .suspended(suspension)
         }
         guard end != .completes else {
-            observations.recordRunEnd(run, .completed)
+            observations.recordRunEnd(runIndex, .completed)
             return .completed(Array("1".utf8))
         }
-        observations.recordRunEnd(run, .failed(isRetryable: end == .failsRetryably))
+        observations.recordRunEnd(runIndex, .failed(isRetryable: end == .failsRetryably))
         return .failed(
             TaskFailure(type: end.rawValue, message: "the errand says so", isRetryable: end == .failsRetryably))
     }

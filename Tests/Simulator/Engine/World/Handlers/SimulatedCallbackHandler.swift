@@ -23,25 +23,25 @@ final class SimulatedCallbackHandler: TaskHandler, @unchecked Sendable {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
-        let run = observations.recordRunStart(attempt.id, attempt.token, node: node, start: start)
-        observations.recordCallback(attempt.id, attempt.payload)
+        let run = observations.recordRunStart(attempt.id, attempt.token, node: node, nodeStartCount: start)
+        observations.recordCallback(deliveryID: attempt.id, payload: attempt.payload)
         do {
             try await process.sleep(for: .milliseconds(Int64(1 + attempt.id.low % 20)), isCancellable: true)
         } catch {
-            recordRunEnd(run, .cancelled)
+            recordEnd(ofRunAt: run, as: .cancelled)
             throw error
         }
         let failures: UInt32 = attempt.id.low % 64 == 0 ? 2 : attempt.id.low % 8 == 0 ? 1 : 0
         guard attempt.token.attempt > failures else {
-            recordRunEnd(run, .failed(isRetryable: true))
+            recordEnd(ofRunAt: run, as: .failed(isRetryable: true))
             throw HandlerError(type: "scripted", message: "the receiver is away", isRetryable: true)
         }
-        recordRunEnd(run, .completed)
+        recordEnd(ofRunAt: run, as: .completed)
         return Array("1".utf8)
     }
 
     /// Records the end of a run, unless the process is dying and its actions are no longer visible.
-    private func recordRunEnd(_ run: Int, _ end: Observations.End) {
+    private func recordEnd(ofRunAt run: Int, as end: Observations.End) {
         if process.isAlive { observations.recordRunEnd(run, end) }
     }
 }

@@ -32,14 +32,14 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
     package func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
         let run = observations.recordRunStart(
-            attempt.id, attempt.token, node: node, start: start, checkpoint: attempt.checkpoint)
+            attempt.id, attempt.token, node: node, nodeStartCount: start, checkpoint: attempt.checkpoint)
         guard let script = HandlerScript(attempt.payload) else {
             let scenarioTasks = ScenarioTask.decodeAll(from: attempt.payload)
             if let scenarioTask = scenarioTasks.first {
                 observations.inputs[run] = ScenarioTask.Input(scenarioTasks: scenarioTasks, awaited: attempt.awaited)
-                return try await runScenarioTask(scenarioTask, run)
+                return try await runScenarioTask(scenarioTask, runIndex: run)
             }
-            recordRunEnd(run, .failed(isRetryable: false))
+            recordEnd(ofRunAt: run, as: .failed(isRetryable: false))
             throw HandlerError.invalidPayload("the payload is no script of the simulator")
         }
         let length = script.outcome == .hangs ? Duration.seconds(1_000_000) : .milliseconds(Int64(script.milliseconds))
@@ -47,49 +47,51 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         do {
             if script.children > 0, let workflow = attempt.workflow {
                 try await process.sleep(for: length / 2, isCancellable: isCancellable)
-                try await addChildren(workflow, by: script, attempt.id)
+                try await addChildSteps(to: workflow, following: script, addedBy: attempt.id)
                 try await process.sleep(for: length / 2, isCancellable: isCancellable)
             } else if script.savesCheckpoint {
                 try await process.sleep(for: length / 2, isCancellable: isCancellable)
                 attempt.reportProgress(0.5, "half of it")
-                // Dropped: a handler that cannot save a checkpoint continues.
-                if (try? await attempt.saveCheckpoint(observations.makeCheckpoint(for: run))) != nil, process.isAlive {
-                    observations.recordCheckpointSaved(run: run)
+                // Dropped: a failed checkpoint save is safe, because the handler continues without it.
+                if (try? await attempt.saveCheckpoint(observations.makeCheckpoint(forRunAt: run))) != nil,
+                    process.isAlive
+                {
+                    observations.recordCheckpointSaved(runIndex: run)
                 }
                 try await process.sleep(for: length / 2, isCancellable: isCancellable)
             } else if !script.runsInline {
                 try await process.sleep(for: length, isCancellable: isCancellable)
             }
         } catch let error as HandlerError {
-            recordRunEnd(run, .failed(isRetryable: error.isRetryable))
+            recordEnd(ofRunAt: run, as: .failed(isRetryable: error.isRetryable))
             throw error
         } catch {
-            recordRunEnd(run, .cancelled)
+            recordEnd(ofRunAt: run, as: .cancelled)
             throw error
         }
         let isFailing = attempt.token.attempt <= script.failures
         switch script.outcome {
         case .completes where !isFailing, .ignoresCancellation where !isFailing, .hangs:
-            recordRunEnd(run, .completed)
+            recordEnd(ofRunAt: run, as: .completed)
             return script.result
         case .completes, .ignoresCancellation, .fails:
-            recordRunEnd(run, .failed(isRetryable: true))
+            recordEnd(ofRunAt: run, as: .failed(isRetryable: true))
             throw HandlerError(type: "scripted", message: "the script says so", isRetryable: true)
         case .failsPermanently:
-            recordRunEnd(run, .failed(isRetryable: isFailing))
+            recordEnd(ofRunAt: run, as: .failed(isRetryable: isFailing))
             throw HandlerError(type: "scripted", message: "the script says so", isRetryable: isFailing)
         }
     }
 
-    private func runScenarioTask(_ scenarioTask: ScenarioTask, _ run: Int) async throws -> [UInt8] {
+    private func runScenarioTask(_ scenarioTask: ScenarioTask, runIndex run: Int) async throws -> [UInt8] {
         do {
             try await process.sleep(for: .milliseconds(Int64(scenarioTask.milliseconds)), isCancellable: true)
         } catch {
-            recordRunEnd(run, .cancelled)
+            recordEnd(ofRunAt: run, as: .cancelled)
             throw error
         }
         guard process.isAlive else { throw CancellationError() }
-        switch scenarioTask.finishRun(run, observations) {
+        switch scenarioTask.finishRun(at: run, in: observations) {
         case .completed(let result): return result
         case .suspended(let suspension): throw AttemptSuspended(suspension)
         case .failed(let failure):
@@ -99,8 +101,10 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
     }
 
     /// Adds the script's child steps to the workflow, as a chain. Every attempt adds all steps again, and some attempts
-    /// do so twice concurrently.
-    private func addChildren(_ workflow: WorkflowAccess, by script: HandlerScript, _ task: TaskID) async throws {
+    /// send two concurrent requests, to test that duplicates are ignored.
+    private func addChildSteps(to workflow: WorkflowAccess, following script: HandlerScript, addedBy task: TaskID)
+        async throws
+    {
         let refs = script.childRefs(of: workflow.ref)
         let children = zip(refs, script.childScripts).enumerated().map { index, child in
             ChildTask(
@@ -110,7 +114,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         func addAndRecordChildren() async throws {
             let ids = try await workflow.addChildTasks(children)
             guard process.isAlive else { throw CancellationError() }
-            observations.recordAddedSteps(to: workflow.id, refs, ids, by: task)
+            observations.recordAddedSteps(to: workflow.id, refs: refs, ids: ids, by: task)
         }
         guard script.milliseconds % 2 == 0 else { return try await addAndRecordChildren() }
         async let other: Void = addAndRecordChildren()
@@ -119,7 +123,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
     }
 
     /// Records the end of a run, unless the process is dying and its actions are no longer visible.
-    private func recordRunEnd(_ run: Int, _ end: Observations.End) {
+    private func recordEnd(ofRunAt run: Int, as end: Observations.End) {
         if process.isAlive { observations.recordRunEnd(run, end) }
     }
 }

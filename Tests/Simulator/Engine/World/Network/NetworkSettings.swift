@@ -15,7 +15,8 @@ package struct PathSettings: Hashable, Sendable {
     /// The probability that a datagram is delayed by up to 10 ms, so that later datagrams overtake it. TCP connections
     /// keep their order.
     package var reordering = 0.0
-    /// Whether a firewall passes or drops all datagrams, independently of TCP. Nil treats datagrams like TCP packets.
+    /// A firewall rule that applies only to datagrams: true passes them even if the path is cut, and false drops them.
+    /// Nil treats datagrams like TCP packets.
     package var passesDatagrams: Bool?
 
     package init(latency: Duration = .microseconds(100), jitter: Duration = .microseconds(50)) {

@@ -56,11 +56,11 @@ package final class VirtualNetwork: @unchecked Sendable {
 
     // MARK: Machines
 
-    static func gossipAddress(_ node: Int) -> Address { address(node, 20_000) }
-    static func peerAddress(_ node: Int) -> Address { address(node, 30_000) }
-    static func httpAddress(_ node: Int) -> Address { address(node, 40_000) }
+    static func gossipAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 20_000) }
+    static func peerAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 30_000) }
+    static func httpAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 40_000) }
 
-    private static func address(_ node: Int, _ port: Int) -> Address {
+    private static func address(ofNode node: Int, basePort port: Int) -> Address {
         Address(host: "10.0.\(node / 250).\(node % 250 + 1)", port: UInt16(port + node))
     }
 
@@ -76,16 +76,16 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    /// Returns the index of the machine with this address, or nil if there is none. `base` is the gossip or peer port
-    /// of machine 0.
-    func hostIndex(of address: Address, port base: UInt16) -> Int? {
+    /// Returns the index of the machine with this address, or nil if there is none. `basePort` is the gossip or peer
+    /// port of machine 0.
+    func hostIndex(of address: Address, basePort base: UInt16) -> Int? {
         guard address.port >= base, Int(address.port - base) < hosts.count else { return nil }
         return Int(address.port - base)
     }
 
     func host(_ node: Int) -> Host { hosts[node] }
 
-    func handleProcessStart(_ process: VirtualProcess, on node: Int) { hosts[node].process = process }
+    func attachProcess(_ process: VirtualProcess, toNode node: Int) { hosts[node].process = process }
 
     func listen(_ port: VirtualPort, on node: Int) { hosts[node].port = port }
 
@@ -106,7 +106,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// Removes the sockets of an exited process. The kernel closes the connections if the machine still has power.
-    func handleProcessExit(on node: Int, isPowered: Bool) {
+    func removeSocketsOfExitedProcess(onNode node: Int, isPowered: Bool) {
         hosts[node].isPowered = isPowered
         // Abandon the connections first, so that a killed process cannot send anything more.
         let connections = hosts[node].connections
@@ -122,13 +122,14 @@ package final class VirtualNetwork: @unchecked Sendable {
         }
     }
 
-    /// Powers a machine on. The machine resets the stale connections of its peers as soon as they send data.
+    /// Powers a machine on. Connections that peers still hold from before the power loss are reset after a random
+    /// delay.
     func powerOn(_ node: Int) {
         guard !hosts[node].isPowered else { return }
         hosts[node].isPowered = true
         for other in hosts.indices where other != node {
             for connection in hosts[other].connections where connection.remote == node {
-                connection.handleRemoteReboot()
+                connection.scheduleResetAfterRemoteReboot()
             }
         }
     }
@@ -164,10 +165,10 @@ package final class VirtualNetwork: @unchecked Sendable {
         paths[from * stride + to].cutSince = nil
         let length = timeline.now - since
         for connection in hosts[from].connections where connection.remote == to {
-            connection.handlePathHealed(after: length)
+            connection.retransmitHeldSegments(afterPartitionOf: length)
         }
         for connection in hosts[to].connections where connection.remote == from {
-            connection.handlePathHealed(after: length)
+            connection.retransmitHeldSegments(afterPartitionOf: length)
         }
     }
 
@@ -201,9 +202,9 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// Resets every connection between two nodes, whichever node opened it, as a middlebox might.
-    package func resetConnections(between a: Int, and b: Int) {
-        for connection in hosts[a].connections where connection.remote == b { connection.reset() }
-        for connection in hosts[b].connections where connection.remote == a { connection.reset() }
+    package func resetConnections(between firstNode: Int, and secondNode: Int) {
+        for connection in hosts[firstNode].connections where connection.remote == secondNode { connection.reset() }
+        for connection in hosts[secondNode].connections where connection.remote == firstNode { connection.reset() }
     }
 
     /// Returns whether a TCP connection can currently deliver data from one machine to the other.
@@ -220,7 +221,7 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// Returns the random extra delay that packet loss and retransmissions add to a segment.
-    func drawRetransmissions(from: Int, to: Int) -> Duration {
+    func drawRetransmissionDelay(from: Int, to: Int) -> Duration {
         let loss = paths[from * stride + to].settings.loss
         guard loss > 0 else { return .zero }
         var delay = Duration.zero
@@ -233,8 +234,9 @@ package final class VirtualNetwork: @unchecked Sendable {
         return delay
     }
 
-    /// Randomly decides whether a packet that is never retransmitted arrives.
-    func drawPacketArrival(from: Int, to: Int, ofDatagram isDatagram: Bool = false) -> Bool {
+    /// Randomly decides whether a single packet arrives, taking partitions, firewalls and packet loss into account.
+    /// Used for packets that are not retransmitted.
+    func drawWhetherPacketArrives(from: Int, to: Int, isDatagram: Bool = false) -> Bool {
         let path = paths[from * stride + to]
         let firewall = isDatagram ? path.settings.passesDatagrams : nil
         return firewall ?? (path.cutSince == nil && !path.isRefusing)
@@ -246,12 +248,12 @@ package final class VirtualNetwork: @unchecked Sendable {
     func send(_ bytes: [UInt8], from node: Int, to address: Address) {
         counters.datagrams += 1
         counters.datagramBytes += bytes.count
-        if let target = hostIndex(of: address, port: 20_000), isRefusing(from: node, to: target) {
+        if let target = hostIndex(of: address, basePort: 20_000), isRefusing(from: node, to: target) {
             counters.datagramsDropped += 1
             return sendPortUnreachable(to: node, from: target)
         }
-        guard let target = hostIndex(of: address, port: 20_000),
-            drawPacketArrival(from: node, to: target, ofDatagram: true)
+        guard let target = hostIndex(of: address, basePort: 20_000),
+            drawWhetherPacketArrives(from: node, to: target, isDatagram: true)
         else {
             counters.datagramsDropped += 1
             return
@@ -272,20 +274,20 @@ package final class VirtualNetwork: @unchecked Sendable {
             timeline.schedule(
                 .datagram, for: nil, node: target, at: timeline.now + delay,
                 detail: UInt64(truncatingIfNeeded: bytes.count)
-            ) { [self] in deliverDatagram(bytes, from: node, at: target) }
+            ) { [self] in deliverDatagram(bytes, fromNode: node, toNode: target) }
         }
     }
 
     /// Delivers an attacker's datagram with the spoofed source address of `node`. Sends no "port unreachable" if the
     /// port is closed.
-    func injectSpoofedDatagram(_ bytes: [UInt8], from node: Int, at target: Int) {
-        if hosts[target].gossip != nil { deliverDatagram(bytes, from: node, at: target) }
+    func injectSpoofedDatagram(_ bytes: [UInt8], fromNode node: Int, toNode target: Int) {
+        if hosts[target].gossip != nil { deliverDatagram(bytes, fromNode: node, toNode: target) }
     }
 
-    private func deliverDatagram(_ bytes: [UInt8], from node: Int, at target: Int) {
+    private func deliverDatagram(_ bytes: [UInt8], fromNode node: Int, toNode target: Int) {
         guard hosts[target].isPowered else { return }
         guard let process = hosts[target].process, let channel = hosts[target].gossip else {
-            return handleClosedPort(to: node, from: target)
+            return replyFromClosedPort(toNode: node, fromNode: target)
         }
         guard process.parkedDatagrams < Self.receiveBuffer else {
             counters.datagramsDropped += 1
@@ -295,8 +297,8 @@ package final class VirtualNetwork: @unchecked Sendable {
     }
 
     /// Responds to a datagram for a closed port with an ICMP "port unreachable", which may itself be lost.
-    private func handleClosedPort(to node: Int, from target: Int) {
-        if drawPacketArrival(from: target, to: node) { sendPortUnreachable(to: node, from: target) }
+    private func replyFromClosedPort(toNode node: Int, fromNode target: Int) {
+        if drawWhetherPacketArrives(from: target, to: node) { sendPortUnreachable(to: node, from: target) }
     }
 
     private func sendPortUnreachable(to node: Int, from target: Int) {

@@ -15,8 +15,8 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         /// Whether the segment carries the FIN, which ends the stream.
         var isLast = false
 
-        /// A hash of the segment's bytes for the trace, so that two runs of a seed must send the same data, not only
-        /// the same amount.
+        /// A hash of the segment's bytes. The hash goes into the simulation's trace, which detects if two runs of the
+        /// same seed send different data.
         var digest: UInt64 {
             bytes.withUnsafeBytes { raw in
                 var hash = UInt64(raw.count)
@@ -111,8 +111,9 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         network.remove(self, on: node)
     }
 
-    /// Closes the socket and reports an error to the delegate. Must be called in an event of the process.
-    func fail(_ code: Int32, _ operation: String) {
+    /// Closes the socket and reports an error to the delegate. Must be called on the event loop of the process that
+    /// owns the socket.
+    func fail(errorCode code: Int32, operation: String) {
         guard isOpen else { return }
         let delegate = delegate
         closeSocket()
@@ -130,21 +131,23 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
             network.timeline.schedule(.connect, for: process, at: arrival) { [self] in handleConnectionRefused() }
             return
         }
-        guard network.drawPacketArrival(from: node, to: remote) else { return }
+        guard network.drawWhetherPacketArrives(from: node, to: remote) else { return }
         network.timeline.schedule(.connect, for: nil, node: remote, at: arrival) { [self] in handleSYNArrival() }
     }
 
     private func handleConnectionRefused() {
         guard isOpen, !isConnected else { return }
         network.counters.connectionsRefused += 1
-        fail(ECONNREFUSED, "connect")
+        fail(errorCode: ECONNREFUSED, operation: "connect")
     }
 
     /// Handles the SYN on the remote machine, which accepts or refuses the connection.
     private func handleSYNArrival() {
-        guard isOpen, network.host(remote).isPowered, network.drawPacketArrival(from: remote, to: node) else { return }
+        guard isOpen, network.host(remote).isPowered, network.drawWhetherPacketArrives(from: remote, to: node) else {
+            return
+        }
         let arrival = network.timeline.now + network.drawLatency(from: remote, to: node)
-        let accepted = network.host(remote).port?.accept(from: self, on: node) { $0.lastArrival = arrival }
+        let accepted = network.host(remote).port?.accept(from: self, onRemoteNode: node) { $0.lastArrival = arrival }
         network.timeline.schedule(.connect, for: process, at: arrival) { [self] in
             guard isOpen else {
                 accepted?.reset()
@@ -180,7 +183,8 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard let other else { return }
         network.counters.segments += 1
         network.counters.segmentBytes += segment.bytes.count
-        let delay = network.drawLatency(from: node, to: remote) + network.drawRetransmissions(from: node, to: remote)
+        let delay =
+            network.drawLatency(from: node, to: remote) + network.drawRetransmissionDelay(from: node, to: remote)
         lastArrival = max(network.timeline.now + delay, lastArrival + .nanoseconds(1))
         network.timeline.schedule(
             .segment, for: nil, node: remote, at: lastArrival, detail: segment.digest
@@ -193,7 +197,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard network.host(node).isPowered else { return }
         guard isOpen else {
             // The kernel responds to data for an unknown connection with a reset.
-            if !segment.isLast, network.drawPacketArrival(from: node, to: remote) {
+            if !segment.isLast, network.drawWhetherPacketArrives(from: node, to: remote) {
                 sender.reset(after: .milliseconds(1))
             }
             return
@@ -214,11 +218,11 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
 
     // MARK: Failures
 
-    /// Retransmits the blocked segments after a partition of duration `length` has healed. The random backoff is at
-    /// most that duration.
-    func handlePathHealed(after length: Duration) {
+    /// Retransmits the segments that a partition blocked, after the partition has healed. The random backoff is at most
+    /// `duration`, the time for which the partition lasted.
+    func retransmitHeldSegments(afterPartitionOf duration: Duration) {
         guard isOpen || isLingering else { return }
-        let wait = min(length, .seconds(60)) * network.random.uniformFraction()
+        let wait = min(duration, .seconds(60)) * network.random.uniformFraction()
         // The remote process exited during the partition, so its kernel now resets the connection.
         if other?.isAbandoned == true { return reset(after: wait) }
         guard !held.isEmpty else { return }
@@ -238,16 +242,16 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
             if isLingering { return removeFromHost() }
             guard isOpen, !isBroken else { return }
             network.counters.connectionsReset += 1
-            markBroken()
+            reportConnectionReset()
         }
     }
 
     /// Marks the connection as reset, and reports ECONNRESET to the process.
-    private func markBroken() {
+    private func reportConnectionReset() {
         guard isOpen, !isBroken else { return }
         isBroken = true
         network.remove(self, on: node)
-        process.deliverInput(.segment) { [self] in fail(ECONNRESET, "keep a connection") }
+        process.deliverInput(.segment) { [self] in fail(errorCode: ECONNRESET, operation: "keep a connection") }
     }
 
     /// Handles the exit of the process that owned this end. The kernel closes the connection, unless the machine has
@@ -263,7 +267,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard isPowered, let other, network.canDeliver(from: node, to: remote) else { return }
         let arrival = network.timeline.now + network.drawLatency(from: node, to: remote)
         lastArrival = max(arrival, lastArrival + .nanoseconds(1))
-        network.timeline.schedule(.segment, for: nil, node: remote, at: lastArrival) { other.markBroken() }
+        network.timeline.schedule(.segment, for: nil, node: remote, at: lastArrival) { other.reportConnectionReset() }
     }
 
     /// Resets the connection after `delay` if the remote end is still gone, as TCP keep-alive does after the remote
@@ -277,7 +281,7 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
 
     /// Schedules the reset that a rebooted machine sends when it receives a packet for a connection that it no longer
     /// knows.
-    func handleRemoteReboot() {
+    func scheduleResetAfterRemoteReboot() {
         guard other?.isOpen != true else { return }
         let wait = held.isEmpty ? Duration.seconds(30) : .seconds(1)
         reset(after: wait * network.random.uniformFraction())

@@ -27,11 +27,13 @@ final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
     }
 
     func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {
-        let remote = network.hostIndex(of: address, port: 30_000)
+        let remote = network.hostIndex(of: address, basePort: 30_000)
         let stream = VirtualStream(on: node, to: remote ?? node, process: process, network: network)
         stream.setDelegate(delegate)
         if remote == nil || !process.isAlive {
-            process.enqueueOnSimulationThread { stream.fail(EHOSTUNREACH, "connect to \(address)") }
+            process.enqueueOnSimulationThread {
+                stream.fail(errorCode: EHOSTUNREACH, operation: "connect to \(address)")
+            }
         } else {
             stream.dial()
         }
@@ -62,7 +64,9 @@ final class VirtualPort: StreamListener, @unchecked Sendable {
 
     /// Accepts a connection in the kernel, and returns the new endpoint. The process receives the connection when it
     /// next runs.
-    func accept(from dialler: VirtualStream, on remote: Int, _ prepare: (VirtualStream) -> Void) -> VirtualStream {
+    func accept(from dialler: VirtualStream, onRemoteNode remote: Int, configure prepare: (VirtualStream) -> Void)
+        -> VirtualStream
+    {
         let stream = VirtualStream(on: node, to: remote, process: process, network: network, dialler: dialler)
         prepare(stream)
         network.add(stream, on: node)
