@@ -40,7 +40,7 @@ import Testing
             (#"\bwriteAll\("#, ["Output.swift", "StandardError.swift"]),
             (#"StandardError(\.shared)?\.write\b"#, ["Output.swift", "NodeLog.swift"]),
             (
-                #"\bwriteToOutput\("#,
+                #"\bwriteUnescapedOutput\("#,
                 ["Output.swift", "AlternateScreen.swift", "StatusWatch.swift", "LogsCommand.swift"]
             ),
             (#"\brawOutput\b"#, ["Output.swift", "FileCommands.swift", "BackupDestination.swift"]),

@@ -1,7 +1,7 @@
 """Reports dictionaries and sets in a node that have no size limit. `scripts/format --check` runs it.
 
 A collection keyed by name grows for as long as clients send new names. Every stored dictionary or set must therefore be a `Table`, or
-its line must end with "// Bound: WHAT BOUNDS IT".
+have a "// Bound: WHAT BOUNDS IT" comment at the end of its line, or as the last line of its doc comment.
 """
 
 import re
@@ -62,8 +62,9 @@ def main() -> int:
     for path in sorted(Path("Sources").rglob("*.swift")):
         if any(path.is_relative_to(directory) for directory in EXEMPT):
             continue
-        for number, line in stored_tables(path.read_text()):
-            if "  // Bound: " not in line:
+        text = path.read_text()
+        for number, line in stored_tables(text):
+            if "  // Bound: " not in line and not text.splitlines()[number - 2].lstrip().startswith("/// Bound: "):
                 print(f'{path}:{number}: make this a Table, or end the line with "// Bound: WHAT BOUNDS IT": {line}')
                 code = 1
     return code
